@@ -299,13 +299,16 @@ struct pawl_client_options {
     pawl_log_cb log; /* NULL disables logging. */
     void *log_arg;   /* Passed to log. */
 
-    /* DNS, TCP, TLS and authentication together. 100 to 60000, default 2000. */
+    /* DNS, TCP, TLS and authentication together. After an attempt has timed out, the server may
+     * only be slow, so the next one allows command_timeout_ms for each reply. 100 to 60000, default
+     * 2000. */
     int64_t connect_timeout_ms;
     /* A connection that does not reply in this time is replaced. It also limits the delay before a
-     * reconnect or a renewal is retried. 50 to 60000, default 1000. Keep it below a third of the
-     * shortest lease, so that there is time for that retry. */
+     * reconnect or a renewal is retried. 50 to 60000. Keep it below a third of the shortest lease,
+     * so that there is time for that retry. The default is 4500, and does so by itself, down to
+     * 1000. */
     int64_t command_timeout_ms;
-    /* How long a release waits for confirmation. Up to 60000, or PAWL_NO_WAIT. Default 1000. */
+    /* How long a release waits for confirmation. Up to 60000, or PAWL_NO_WAIT. Default 4500. */
     int64_t release_timeout_ms;
 
     /* Defaults for the lock options of the same names. Ranges: struct pawl_lock_options. */

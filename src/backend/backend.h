@@ -46,7 +46,7 @@ struct pawli_store {
 /* What the engine provides to a store. Valid until close returns. */
 struct pawli_store_env {
     struct pawli_loop *loop;
-    const struct pawl_client_options *options;
+    const struct pawl_client_options *options; /* command_timeout_ms can change on the loop */
     struct pawli_credentials *credentials;
     const char *holder_info; /* identifies this process to operators; see pawli_holder_info() */
     const char *fixed_holder_info;

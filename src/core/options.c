@@ -11,6 +11,9 @@
 
 #define SECOND_MS INT64_C(1000)
 #define MINUTE_MS (60 * SECOND_MS)
+/* Replies of 4 s must not cost the connection, because replacing it takes several more of them. Any
+ * longer timeout delays the move away from a server that hangs. */
+#define REPLY_TIMEOUT_MS 4500
 
 /* Struct sizes in the first release, without trailing padding. */
 #define END_OF(type, member) (offsetof(type, member) + sizeof(((type *)0)->member))
@@ -98,8 +101,12 @@ static int read_connection_times(struct pawl_client_options *opts)
         int64_t *value_ms;
     } rows[] = {
         { { "connect_timeout", 100, MINUTE_MS, false, false }, 2000, &opts->connect_timeout_ms },
-        { { "command_timeout", 50, MINUTE_MS, false, false }, 1000, &opts->command_timeout_ms },
-        { { "release_timeout", 1, MINUTE_MS, false, true }, 1000, &opts->release_timeout_ms },
+        { { "command_timeout", 50, MINUTE_MS, false, false },
+          REPLY_TIMEOUT_MS,
+          &opts->command_timeout_ms },
+        { { "release_timeout", 1, MINUTE_MS, false, true },
+          REPLY_TIMEOUT_MS,
+          &opts->release_timeout_ms },
     };
     int rc = 0;
 

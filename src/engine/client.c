@@ -198,8 +198,9 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
     format_holder_info(client->holder_info, sizeof client->holder_info);
     (void)snprintf(client->fixed_holder_info, sizeof client->fixed_holder_info,
                    "%s " PAWLI_FIXED_LEASE, client->holder_info);
+    client->store_opts = client->opts;
     client->env = (struct pawli_store_env){ .loop = client->loop,
-                                            .options = &client->opts,
+                                            .options = &client->store_opts,
                                             .credentials = &client->credentials,
                                             .holder_info = client->holder_info,
                                             .fixed_holder_info = client->fixed_holder_info,
@@ -229,6 +230,7 @@ static void close_store(struct pawl_client *client)
 {
     pawli_handles_abandon(client);
     pawli_leases_drop(client);
+    pawli_loop_timer_clear(client->loop, &client->timeout_reset);
     client->stopped = true;
     pawli_loop_on_flush(client->loop, NULL, NULL);
     client->backend->close(client->store);
@@ -257,7 +259,8 @@ static int start_engine(struct pawl_client *client)
 }
 
 int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *url,
-                       const struct pawl_client_options *opts, struct pawl_client **ret_client)
+                       const struct pawl_client_options *opts, bool has_default_timeout,
+                       struct pawl_client **ret_client)
 {
     struct pawl_client *client;
     int rc = pawli_client_new(opts, &client);
@@ -265,6 +268,7 @@ int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *ur
     if (rc < 0)
         return rc;
     client->backend = backend;
+    client->has_default_timeout = has_default_timeout;
     if (opts->log != NULL && pawli_callback_thread_start(&client->logger.thread) < 0)
         rc = pawli_fail(PAWL_ESYSTEM, "a thread could not be started");
     if (rc == 0)

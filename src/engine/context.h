@@ -21,6 +21,7 @@
 #include "runtime/stats.h"
 #include "util/list.h"
 #include "util/map.h"
+#include "util/timers.h"
 
 /* One public call in progress: see engine/operation.h. */
 struct pawli_operation {
@@ -72,6 +73,7 @@ struct pawl_client {
     char holder_info[128];
     char fixed_holder_info[128 + sizeof PAWLI_FIXED_LEASE];
     int64_t reply_timeout_ms; /* from the URL, or 0 */
+    bool has_default_timeout; /* the application has not set command_timeout */
     bool uses_tls;
     bool is_local; /* the store is on this host */
     const struct pawli_backend *backend;
@@ -97,6 +99,8 @@ struct pawl_client {
 
     /* Loop only. */
     struct pawli_store *store;
+    struct pawl_client_options store_opts; /* these two: see pawli_client_fit_timeout() */
+    struct pawli_timer timeout_reset;
     bool draining; /* close_op waits for active_parts to become empty */
     bool stopped;  /* the store is closed and must not be called */
     struct pawli_credentials credentials;
@@ -130,6 +134,11 @@ int64_t pawli_client_search_ms(const struct pawl_client *client);
 int64_t pawli_client_request_ms(const struct pawl_client *client);
 /* The deadline of such a request that starts now. */
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client);
+/* If a connection dies silently, a short lease would end before the default command timeout
+ * replaces it. So this shortens the store's timeout until @until_ns, unless its replies are known
+ * to need the time. Loop only. */
+void pawli_client_fit_timeout(struct pawl_client *client, int64_t lease_ms, int64_t round_trip_ns,
+                              int64_t until_ns);
 
 /* Records that the loop is running. Returns since when it has run without a gap in which a store
  * with an outage would have tried to reconnect. Such a gap means that the client was idle and

@@ -480,6 +480,9 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
         result = PAWL_EBUSY;
         detail = NULL;
     }
+    if (result == PAWL_EINDETERMINATE && (detail == NULL || detail[0] == '\0'))
+        detail =
+            "the store is slow or unreachable; if it is slow, raise the wait timeout or command_timeout";
     pawli_admission_leave(&part->admission, result, detail);
     part->state = PAWLI_HOLD_ENDING;
     if (grant != NULL)

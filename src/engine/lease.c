@@ -285,6 +285,9 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
     if (effects.notify_lost)
         lost = record_loss(lease, effects.result);
     publish_state(lease);
+    if (lease->fsm.state == PAWLI_LEASE_HELD && lease->fsm.renew_on)
+        pawli_client_fit_timeout(client, lease->fsm.lease_ms, lease->round_trip_ns,
+                                 lease->fsm.valid_until_ns);
     if (effects.renew)
         pawli_list_append(&client->renewals_due, &lease->due_link);
     if (effects.notify_at_risk)
@@ -358,6 +361,7 @@ static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
     int64_t offset_ns = pawli_freeze_difference_ns(&client->freeze, sent_ns);
 
     STORE_RELAXED(lease->clock_offset_ns, offset_ns);
+    lease->round_trip_ns = pawli_boot_ns() - sent_ns;
     return offset_ns > previous_ns;
 }
 

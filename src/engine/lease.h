@@ -109,6 +109,7 @@ struct pawli_lease {
     struct pawli_timer count_timer; /* set while those two differ */
     int64_t granted_ns;
     int64_t requested_until_ns; /* latest expiry that a renewal or extend asked for */
+    int64_t round_trip_ns;      /* of the request that last confirmed it */
     int64_t warn_ns; /* when to log that the maximum hold is near; PAWLI_NEVER afterwards */
     bool loss_notified;
 };

@@ -10,6 +10,7 @@
 #include "net/resolver.h"
 #include "net/stream.h"
 #include "net/tls.h"
+#include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/list.h"
 #include "util/printable.h"
@@ -60,6 +61,11 @@ static void record_error(struct pawli_dialer *dialer, int code, const char *reas
     set_detail(dialer, reason, "");
 }
 
+int64_t pawli_dialer_reply_timeout_ms(const struct pawli_dialer *dialer)
+{
+    return MAX(dialer->opts->connect_timeout_ms, dialer->opts->command_timeout_ms);
+}
+
 /* Gives the next step one of @shares equal parts of the remaining time. */
 static void begin_step(struct pawli_dialer *dialer, enum pawli_dial_state state, int shares)
 {
@@ -67,6 +73,8 @@ static void begin_step(struct pawli_dialer *dialer, enum pawli_dial_state state,
 
     dialer->state = state;
     dialer->step_deadline_ns = now_ns + (dialer->deadline_ns - now_ns) / shares;
+    if (dialer->is_slow && state != PAWLI_DIAL_RESOLVING)
+        dialer->step_deadline_ns = pawli_after_ns(pawli_dialer_reply_timeout_ms(dialer));
     pawli_loop_timer_set(dialer->loop, &dialer->timer, dialer->step_deadline_ns);
 }
 
@@ -90,10 +98,12 @@ static void fail_attempt(struct pawli_dialer *dialer)
     stop_waiting(dialer);
     if (dialer->lookup_used)
         free_lookup(&dialer->lookup);
-    if (dialer->redial != NULL && dialer->redial(dialer, dialer->redial_arg))
+    if (dialer->redial != NULL && dialer->redial(dialer, dialer->redial_arg)) {
         dial(dialer, NULL);
-    else
-        dialer->done(dialer, dialer->error);
+        return;
+    }
+    dialer->is_slow = dialer->step_timed_out;
+    dialer->done(dialer, dialer->error);
 }
 
 /* ---- Connecting ---- */
@@ -159,6 +169,7 @@ static void try_next_address(struct pawli_dialer *dialer)
 
 void pawli_dialer_reject(struct pawli_dialer *dialer, int code, const char *reason)
 {
+    dialer->step_timed_out |= pawli_boot_ns() >= dialer->step_deadline_ns;
     record_error(dialer, code, reason);
     stop_waiting(dialer);
     if (dialer->stream != NULL)
@@ -190,6 +201,8 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
     if (rc == 1 && dialer->state == PAWLI_DIAL_CONNECTING && dialer->tls != NULL) {
         begin_step(dialer, PAWLI_DIAL_TLS, shares);
         rc = start_tls(dialer);
+    } else if (rc == 0 && dialer->state == PAWLI_DIAL_TLS && dialer->is_slow) {
+        begin_step(dialer, PAWLI_DIAL_TLS, shares); /* TLS 1.2 needs a second reply */
     }
     if (rc == 0)
         rc = watch_stream(dialer, dialer->stream->want);
@@ -256,8 +269,8 @@ static void on_timeout(struct pawli_timer *timer)
     bool in_tls = dialer->state == PAWLI_DIAL_TLS;
     char reason[160];
 
-    (void)snprintf(reason, sizeof reason, "%s: no reply within %lld ms%s", steps[dialer->state],
-                   (long long)dialer->timeout_ms, in_tls ? dialer->tls_hint : "");
+    (void)snprintf(reason, sizeof reason, "%s: no reply within connect_timeout%s",
+                   steps[dialer->state], in_tls ? dialer->tls_hint : "");
     if (dialer->state == PAWLI_DIAL_RESOLVING)
         lookup_failed(dialer, PAWL_ERESOLVE, reason);
     else
@@ -286,8 +299,11 @@ void pawli_dialer_start(struct pawli_dialer *dialer, const struct pawli_dialer *
     dialer->timer.fire = on_timeout;
     dialer->watch.ready = on_socket_ready;
     dialer->error = 0;
-    if (same_as != NULL)
+    dialer->step_timed_out = false;
+    if (same_as != NULL) {
         dialer->endpoint = same_as->endpoint;
+        dialer->is_slow |= same_as->is_slow;
+    }
     dial(dialer, same_as != NULL ? &same_as->address : dialer->pinned);
 }
 
@@ -296,6 +312,7 @@ void pawli_dialer_accept(struct pawli_dialer *dialer)
     const char *reason;
 
     dialer->detail[0] = '\0';
+    dialer->is_slow = pawli_dialer_timed_out(dialer);
     if (dialer->lookup_used && pawli_resolve_addresses(dialer->lookup, &reason) != NULL) {
         pawli_resolve_free(dialer->last_good);
         dialer->last_good = dialer->lookup;

@@ -7,6 +7,8 @@
 #include <stdbool.h>
 #include <stdint.h>
 
+#include <pawl.h>
+
 #include "net/endpoint.h"
 #include "net/loop.h"
 #include "net/resolver.h"
@@ -29,7 +31,8 @@ struct pawli_dialer {
     struct pawli_stream *stream; /* NULL: the owner connects to `address` itself, from done */
     const struct pawli_tls_config *tls; /* NULL: plain text. server_name defaults to the host. */
     int64_t timeout_ms;                 /* for one attempt, over all addresses */
-    const char *tls_hint;               /* appended to the message if the peer ignores TLS */
+    const struct pawl_client_options *opts; /* for pawli_dialer_reply_timeout_ms() */
+    const char *tls_hint;                   /* appended to the message if the peer ignores TLS */
     const char *unreachable_hint; /* if set, appended to the message if the peer is not reached */
     const struct pawli_address *pinned; /* if set, the only address to try */
     /* If set, called when all addresses have failed. It may change the endpoint. If it returns
@@ -47,6 +50,10 @@ struct pawli_dialer {
     enum pawli_dial_state state;
     int error; /* the code that belongs to detail; 0: no address has failed yet */
     int64_t deadline_ns;
+    /* The last attempt needed more than timeout_ms. The server may only be slow, and would then
+     * never be reached in that time. So this attempt allows a reply timeout for each step. */
+    bool is_slow;
+    bool step_timed_out; /* in this attempt */
     struct pawli_timer timer;
     struct pawli_watch watch;
     struct pawli_resolve *lookup; /* may outlive an attempt, so that slow DNS still succeeds */
@@ -64,6 +71,8 @@ void pawli_dialer_abandon(struct pawli_dialer *dialer);
  * before the dialer is freed. */
 void pawli_dialer_reset(struct pawli_dialer *dialer);
 
+/* The time for each reply during a handshake, once there is reason to wait for this server. */
+int64_t pawli_dialer_reply_timeout_ms(const struct pawli_dialer *dialer);
 /* The host as messages may show it. */
 const char *pawli_dialer_host(const struct pawli_dialer *dialer);
 /* Records the current step in detail, for callers that time out before the attempt ends. */

@@ -18,6 +18,7 @@
 #include "util/timers.h"
 
 #define HOST_TIMEOUT_MIN_MS 1000
+#define HURRIED_TIMEOUT_MS 400
 #define LINE_SIZE 400
 
 static void schedule_attempt(struct pawli_hosts *hosts, int64_t delay_ns)
@@ -59,6 +60,7 @@ static void fail_round(struct pawli_hosts *hosts, struct pawli_host *last)
     if (best->dialer.error == PAWL_ENOTPRIMARY)
         log_failure(best);
     hosts->n_failed = 0;
+    hosts->is_hurried = false;
     memcpy(hosts->detail, best->dialer.detail, sizeof hosts->detail);
     schedule_attempt(
         hosts, pawli_dialer_timed_out(&last->dialer) ? 0 : pawli_backoff_next_ns(&hosts->backoff));
@@ -95,6 +97,7 @@ void pawli_hosts_init(struct pawli_hosts *hosts, const struct pawli_dialer *dial
     int64_t share_ms = MAX(opts->connect_timeout_ms / (int64_t)n_endpoints, HOST_TIMEOUT_MIN_MS);
 
     hosts->n_hosts = n_endpoints;
+    hosts->share_ms = MIN(share_ms, opts->connect_timeout_ms);
     hosts->timer.fire = on_timer;
     pawli_backoff_init_retry(&hosts->backoff, opts->command_timeout_ms,
                              (uint64_t)pawli_boot_ns() | 1);
@@ -103,7 +106,7 @@ void pawli_hosts_init(struct pawli_hosts *hosts, const struct pawli_dialer *dial
 
         *host = (struct pawli_host){ .dialer = *dialer, .hosts = hosts };
         host->dialer.endpoint = endpoints[i];
-        host->dialer.timeout_ms = MIN(share_ms, opts->connect_timeout_ms);
+        host->dialer.opts = opts;
         host->dialer.done = on_dialed;
     }
 }
@@ -114,6 +117,8 @@ void pawli_hosts_start(struct pawli_hosts *hosts)
 
     pawli_loop_timer_clear(host->dialer.loop, &hosts->timer);
     host->was_reached = false;
+    host->dialer.timeout_ms =
+        hosts->is_hurried ? MIN(hosts->share_ms, HURRIED_TIMEOUT_MS) : hosts->share_ms;
     pawli_dialer_start(&host->dialer, NULL);
 }
 
@@ -136,8 +141,14 @@ void pawli_hosts_accept(struct pawli_hosts *hosts)
     struct pawli_host *host = pawli_hosts_current(hosts);
 
     hosts->n_failed = 0;
+    hosts->is_hurried = false;
     host->logged_error = 0;
     pawli_dialer_accept(&host->dialer);
+}
+
+void pawli_hosts_hurry(struct pawli_hosts *hosts)
+{
+    hosts->is_hurried = hosts->n_hosts > 1;
 }
 
 void pawli_hosts_lost(struct pawli_hosts *hosts, const char *detail, bool skips_host)

@@ -9,6 +9,7 @@
 
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
 
 #include <pawl.h>
 
@@ -39,7 +40,9 @@ struct pawli_hosts {
     } all[PAWLI_HOSTS_MAX];
     size_t n_hosts;
     size_t current;
-    size_t n_failed; /* in this round */
+    size_t n_failed;  /* in this round */
+    int64_t share_ms; /* of the connect timeout, for each host */
+    bool is_hurried;
     struct pawli_timer timer;
     char detail[256];
 };
@@ -56,6 +59,9 @@ void pawli_hosts_start_soon(struct pawli_hosts *hosts);
 void pawli_hosts_stop(struct pawli_hosts *hosts);
 
 void pawli_hosts_accept(struct pawli_hosts *hosts);
+/* A request has waited for the whole command timeout, so a host may hang. The next round quickly
+ * passes over silent hosts. If they are only slow, the round after it waits for them. */
+void pawli_hosts_hurry(struct pawli_hosts *hosts);
 /* Logs the loss of the accepted connection, and schedules a round. With @skips_host, that round
  * tries the connection's host last. */
 void pawli_hosts_lost(struct pawli_hosts *hosts, const char *detail, bool skips_host);

@@ -92,8 +92,11 @@ static void on_subscriber(void *arg, bool up)
     (void)up;
 }
 
-static void on_granted(void *arg, const char *hold_id, uint64_t token)
+static void on_notified(void *arg, const struct pawli_notification *notification)
 {
+    const char *hold_id = notification->hold_id;
+    uint64_t token = notification->token;
+
     (void)arg;
     FUZZ_CHECK(strlen(hold_id) <= 32 && token > 0);
 }
@@ -220,8 +223,8 @@ static void step(struct fuzz_input *in)
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)
 {
-    static const struct pawli_node_events events = { on_state, on_jump, on_subscriber, on_granted,
-                                                     NULL };
+    static const struct pawli_node_events events = { on_state,      on_jump,     on_jump,
+                                                     on_subscriber, on_notified, NULL };
     struct pawl_client_options opts = { PAWL_SIZE };
     struct fuzz_input in = { data, len };
     struct pawli_url url = { .scheme = &pawli_redis_schemes[0],

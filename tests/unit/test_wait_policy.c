@@ -42,13 +42,15 @@ static void timeout_is_busy_only_if_the_store_replies(void **state)
         struct pawli_wait_status status; /* saw_busy, error, pending_since_ns, maybe_granted */
         int result;
     } cases[] = {
-        { { true, 0, PAWLI_NEVER, false }, PAWL_EBUSY },
-        { { true, 0, DEADLINE_NS - 199 * MS, true }, PAWL_EBUSY },
-        { { true, 0, DEADLINE_NS - 200 * MS, false }, PAWL_EINDETERMINATE },
-        { { false, 0, DEADLINE_NS - 1 * MS, true }, PAWL_EINDETERMINATE },
-        { { true, PAWL_ECONNECT, PAWLI_NEVER, false }, PAWL_ECONNECT },
-        { { true, PAWL_ECONNECT, PAWLI_NEVER, true }, PAWL_EINDETERMINATE },
-        { { false, PAWL_EPARTIAL, PAWLI_NEVER, true }, PAWL_EPARTIAL },
+        { { true, 0, PAWLI_NEVER, 0, false }, PAWL_EBUSY },
+        { { true, 0, DEADLINE_NS - 199 * MS, 0, true }, PAWL_EBUSY },
+        { { true, 0, DEADLINE_NS - 200 * MS, 0, false }, PAWL_EINDETERMINATE },
+        { { true, 0, DEADLINE_NS - 2799 * MS, 1300 * MS, false }, PAWL_EBUSY },
+        { { true, 0, DEADLINE_NS - 2800 * MS, 1300 * MS, false }, PAWL_EINDETERMINATE },
+        { { false, 0, DEADLINE_NS - 1 * MS, 0, true }, PAWL_EINDETERMINATE },
+        { { true, PAWL_ECONNECT, PAWLI_NEVER, 0, false }, PAWL_ECONNECT },
+        { { true, PAWL_ECONNECT, PAWLI_NEVER, 0, true }, PAWL_EINDETERMINATE },
+        { { false, PAWL_EPARTIAL, PAWLI_NEVER, 0, true }, PAWL_EPARTIAL },
     };
 
     (void)state;

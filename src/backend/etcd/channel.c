@@ -127,8 +127,8 @@ static int start_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
                                     etcd->token != NULL ? "token" : NULL,
                                     etcd->token,
                                     NULL };
-    int64_t timeout_ms =
-        rpc->handshake ? env->options->connect_timeout_ms : env->options->command_timeout_ms;
+    int64_t timeout_ms = rpc->handshake ? pawli_dialer_reply_timeout_ms(current_dialer(etcd))
+                                        : env->options->command_timeout_ms;
 
     pawli_list_remove(&rpc->link);
     pawli_list_append(&etcd->running, &rpc->link);
@@ -137,8 +137,7 @@ static int start_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
         etcd->n_unary++;
     }
     /* The anonymous probe gets only this member's share of the connect timeout, so that a silent
-     * member leaves time for the others. The later steps get all of it, because the server hashes a
-     * password slowly by design. */
+     * member leaves time for the others. The later steps get more, because this member is alive. */
     if (rpc->handshake && etcd->token == NULL && rpc->call.method != &authenticate)
         rpc->deadline_ns = current_dialer(etcd)->step_deadline_ns;
     etcd->ordered.stats.commands++;
@@ -243,7 +242,9 @@ static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_etcd *etcd = PAWLI_CONTAINER(timer, struct pawli_etcd, timer);
 
-    disconnect(etcd, PAWL_ECONNECT, "no reply within the timeout");
+    if (etcd->state != PAWLI_CHANNEL_HANDSHAKE)
+        pawli_hosts_hurry(&etcd->hosts);
+    disconnect(etcd, PAWL_ECONNECT, PAWLI_NO_REPLY);
 }
 
 /* The steps are: an anonymous probe, which finds an unresponsive member quickly, then the password

@@ -170,7 +170,8 @@ bool pawli_pg_connection_is_aborted(const struct pawli_pg_connection *c)
 
 static void send_check(struct pawli_pg_connection *c)
 {
-    send_query(c, PAWLI_PG_CHECKING, current_dialer(c)->timeout_ms, pawli_pg_connect_sql, 0, NULL);
+    send_query(c, PAWLI_PG_CHECKING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
+               pawli_pg_connect_sql, 0, NULL);
 }
 
 static void send_cleanup(struct pawli_pg_connection *c)
@@ -180,8 +181,8 @@ static void send_cleanup(struct pawli_pg_connection *c)
 
     pawli_pg_stalled_format(&c->stalled, processes, sizeof processes);
     pawli_dialer_progress(current_dialer(c), "waiting for the reply to the first query", "");
-    send_query(c, PAWLI_PG_CLEANING, current_dialer(c)->timeout_ms, pawli_pg_processes_sql, 1,
-               params);
+    send_query(c, PAWLI_PG_CLEANING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
+               pawli_pg_processes_sql, 1, params);
 }
 
 /* If the server has refused the query, the columns are empty. */
@@ -213,8 +214,8 @@ static void cancel_stuck_writes(struct pawli_pg_connection *c)
 
     (void)snprintf(age, sizeof age, "%s ms",
                    PAWLI_DECIMAL(c->env->options->command_timeout_ms / 2));
-    send_query(c, PAWLI_PG_CANCELING, current_dialer(c)->timeout_ms, pawli_pg_cancel_sql, 1,
-               params);
+    send_query(c, PAWLI_PG_CANCELING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
+               pawli_pg_cancel_sql, 1, params);
 }
 
 int pawli_pg_check_access(const PGresult *rows, char *reason, size_t size)
@@ -288,8 +289,8 @@ static bool accept_timeline(struct pawli_pg_connection *c, const PGresult *rows)
 static void request_timeline(struct pawli_pg_connection *c, PGresult *check)
 {
     c->check = check;
-    send_query(c, PAWLI_PG_COMPARING, current_dialer(c)->timeout_ms, pawli_pg_timeline_sql, 0,
-               NULL);
+    send_query(c, PAWLI_PG_COMPARING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
+               pawli_pg_timeline_sql, 0, NULL);
 }
 
 static void on_timeline(struct pawli_pg_connection *c, const PGresult *rows)
@@ -575,12 +576,12 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
     struct pawli_pg_connection *c = PAWLI_CONTAINER(watch, struct pawli_pg_connection, watch);
 
     (void)what;
-    /* A silent host gets only its share of the connect timeout. One that replies gets all of it,
-     * because a password is hashed slowly by design. */
-    if (!c->has_replied && watch->what == PAWLI_IN) {
-        c->has_replied = true;
+    /* A silent host gets only its share of the connect timeout. One that replies may only be slow,
+     * and a login takes up to six round trips, so each gets a reply timeout. */
+    c->has_replied |= watch->what == PAWLI_IN;
+    if (c->state == PAWLI_PG_LOGGING_IN && (c->has_replied || current_dialer(c)->is_slow)) {
         pawli_loop_timer_set(c->env->loop, &c->timer,
-                             pawli_after_ns(c->env->options->connect_timeout_ms));
+                             pawli_after_ns(pawli_dialer_reply_timeout_ms(current_dialer(c))));
     }
     if (c->state == PAWLI_PG_LOGGING_IN)
         continue_login(c);
@@ -596,8 +597,10 @@ static void on_timer(struct pawli_timer *timer)
      * socket. So read before giving up. */
     if (c->state != PAWLI_PG_LOGGING_IN && receive(c))
         return;
+    if (c->state == PAWLI_PG_BUSY)
+        pawli_hosts_hurry(&c->hosts);
     set_aside(c);
-    disconnect(c, PAWL_EINDETERMINATE, "no reply within the timeout");
+    disconnect(c, PAWL_EINDETERMINATE, PAWLI_NO_REPLY);
 }
 
 /* An older libpq would refuse a newer keyword at every login. */

@@ -307,6 +307,7 @@ static void verify_server(struct pawli_zk_session *s)
     zoo_op_t check;
 
     s->state = PAWLI_ZK_VERIFYING;
+    s->deadline_ns = MAX(s->deadline_ns, pawli_after_ns(options_of(s)->command_timeout_ms));
     s->id = *zoo_client_id(s->handle);
     s->timeout_ms = zoo_recv_timeout(s->handle);
     s->probe.step = on_verified;
@@ -395,16 +396,31 @@ static void finish_lookup(struct pawli_zk_session *s)
     pawli_resolve_free(unused);
 }
 
+/* A server may accept the connection and never reply. If there are others, it gets only half of the
+ * connect timeout, so that time is left to try one of them.
+ *
+ * If all have failed, they may only be slow, and need the time of two replies: TCP's and their own.
+ * But all are also silent while their leader hangs, and a session must then find the next leader
+ * quickly. So it waits that long only once, until it has expired anyway. */
+static int64_t attempt_timeout_ms(const struct pawli_zk_session *s)
+{
+    const struct pawl_client_options *options = options_of(s);
+    size_t n_servers = s->store->n_endpoints;
+    bool may_be_alive =
+        s->id.client_id != 0 && pawli_after_ns(-s->timeout_ms) < s->heartbeats[0].sent_ns;
+
+    if (s->n_failures == n_servers || (s->n_failures > n_servers && !may_be_alive))
+        return options->connect_timeout_ms + options->command_timeout_ms;
+    return options->connect_timeout_ms / (n_servers > 1 ? 2 : 1);
+}
+
 static void start_attempt(struct pawli_zk_session *s)
 {
     const struct pawli_endpoint *endpoint = &s->store->endpoints[s->endpoint];
     struct pawli_resolve **lookup = &s->lookups[s->endpoint];
     int rc = 0;
 
-    /* A server may accept the connection and never reply. If there are others, it gets only half of
-     * the connect timeout, so that time is left to try one of them. */
-    s->deadline_ns =
-        pawli_after_ns(options_of(s)->connect_timeout_ms / (s->store->n_endpoints > 1 ? 2 : 1));
+    s->deadline_ns = pawli_after_ns(attempt_timeout_ms(s));
     if (s->untried != NULL) {
         dial_next_address(s);
         return;
@@ -455,7 +471,7 @@ static void check_connection(struct pawli_zk_session *s)
                        ? "connection refused or closed; is ZooKeeper running, with a quorum?"
                        : zerror(s->broken));
     else if (pawli_boot_ns() >= s->deadline_ns)
-        disconnect(s, PAWL_ECONNECT, "no reply from ZooKeeper within the timeout");
+        disconnect(s, PAWL_ECONNECT, PAWLI_NO_REPLY);
     else if (pawli_loop_watch(loop_of(s), &s->watch, s->fd,
                               PAWLI_IN | ((interest & ZOOKEEPER_WRITE) != 0 ? PAWLI_OUT : 0)) < 0)
         disconnect(s, PAWL_ESYSTEM, "cannot watch the socket");

@@ -389,6 +389,9 @@ static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
 
     if (conn->proxy_test == PAWLI_PING_SENT)
         return on_ping_reply(conn, reply);
+    /* A busy server, or a proxy, can take its time for each command of the handshake. */
+    pawli_loop_timer_set(conn->config->loop, &conn->timer,
+                         pawli_after_ns(pawli_dialer_reply_timeout_ms(&conn->dialer)));
     conn->proxy_test = PAWLI_PING_NONE;
     conn->n_silent_closes = 0;
     /* These errors reject the connection itself, even in reply to an optional step. */
@@ -540,7 +543,7 @@ static void on_dialed(struct pawli_dialer *dialer, int code)
 
 /* ---- Deadlines and lifetime ---- */
 
-/* Deadlines only move later, so the timer is moved when it fires instead of after every reply. */
+/* The deadline moves later with every reply, so the timer follows it only when it fires. */
 static void arm_deadline(struct pawli_conn *conn)
 {
     if (conn->reply_deadline_ns != PAWLI_NEVER)
@@ -552,26 +555,27 @@ void pawli_conn_expect_reply(struct pawli_conn *conn, int64_t sent_ns)
     int64_t timeout_ns = conn->config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
 
     conn->reply_deadline_ns = sent_ns == PAWLI_NEVER ? PAWLI_NEVER : sent_ns + timeout_ns;
-    if (!pawli_timer_is_set(&conn->timer))
+    if (!pawli_timer_is_set(&conn->timer) || conn->reply_deadline_ns < conn->timer.at_ns)
         arm_deadline(conn);
 }
 
 static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_conn *conn = PAWLI_CONTAINER(timer, struct pawli_conn, timer);
-    const struct pawl_client_options *opts = conn->config->opts;
 
     if (!is_open(conn))
         pawli_conn_start(conn);
     else if (conn->state == PAWLI_CONN_HANDSHAKE)
-        fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT,
-                                           "connected, but no reply within %lld ms%s",
-                                           (long long)opts->connect_timeout_ms, tls_hint(conn)));
+        fail_socket(
+            conn,
+            pawli_conn_error(
+                conn, PAWL_ECONNECT,
+                "connected, but no reply within connect_timeout: the server is slow or hangs%s",
+                tls_hint(conn)));
     else if (conn->reply_deadline_ns > pawli_boot_ns())
         arm_deadline(conn);
     else
-        fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT, "no reply within %lld ms",
-                                           (long long)opts->command_timeout_ms));
+        fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT, PAWLI_NO_REPLY));
 }
 
 void pawli_conn_start(struct pawli_conn *conn)
@@ -606,6 +610,7 @@ void pawli_conn_init(struct pawli_conn *conn, struct pawli_conn_config *config,
         .stream = &conn->stream,
         .tls = config->use_tls ? &config->tls : NULL,
         .timeout_ms = config->opts->connect_timeout_ms,
+        .opts = config->opts,
         .tls_hint = " (if the port does not use TLS, use redis:// or ssl=false)",
         .done = on_dialed,
     };

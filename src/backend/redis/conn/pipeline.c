@@ -20,6 +20,9 @@
 #define WINDOW_MIN 16
 #define WINDOW_INITIAL 64
 #define WINDOW_MAX 512
+/* A reply can also be late for reasons that a smaller window does not cure, and that window would
+ * then starve the callers. So it keeps the calls that a server of this speed handles in time. */
+#define SLOWEST_CALL_MS 10
 /* Bounds the time for which one command blocks the server. */
 #define BATCH_MAX 32
 /* Batches fill up only with this many of their calls in flight, and only for a server this near. */
@@ -233,6 +236,13 @@ bool pawli_pipeline_withdraw(struct pawli_pipeline_call *call)
 
 /* ---- Connection events ---- */
 
+static size_t smallest_window(const struct pawli_pipeline *pipeline)
+{
+    int64_t n_calls = pipeline->conn.config->opts->command_timeout_ms / SLOWEST_CALL_MS;
+
+    return (size_t)MIN(MAX(n_calls, WINDOW_MIN), WINDOW_MAX);
+}
+
 /* AIMD: grow a full window while the round trip is below 1/8 of the timeout. Above 1/4, halve it,
  * at most once per window of replies. */
 static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
@@ -246,9 +256,10 @@ static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
     pipeline->is_near |= rtt_ns < NEAR_RTT_NS;
     pipeline->replies_since_shrink++;
     if (rtt_ns > timeout_ns / 4 && pipeline->replies_since_shrink > window) {
-        pipeline->window = MAX(window / 2, WINDOW_MIN);
+        pipeline->window = MAX(window / 2, smallest_window(pipeline));
         pipeline->replies_since_shrink = 0;
-    } else if (rtt_ns < timeout_ns / 8 && window < WINDOW_MAX && pipeline->n_in_flight >= window) {
+    } else if (window < (rtt_ns < timeout_ns / 8 ? WINDOW_MAX : smallest_window(pipeline)) &&
+               pipeline->n_in_flight >= window) {
         pipeline->window++;
     }
 }

@@ -43,6 +43,9 @@
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)
 #define OUTAGE_POLL_NS (200 * PAWLI_NS_PER_MS)
+/* A vote is valid for 2 s from its request. If a poll waited for the previous reply, replies of 1 s
+ * would leave gaps between the votes. */
+#define POLLS_IN_FLIGHT_MAX 8
 #define PEERS_POLL_NS (1000 * PAWLI_NS_PER_MS)
 /* The sentinels report a failover. This poll only finds a new replication ID of the same primary.
  */
@@ -63,9 +66,11 @@ struct dead_peers {
 struct sentinel {
     struct service *service;
     struct pawli_conn conn;
-    enum { EXPECT_NOTHING, EXPECT_PEERS, EXPECT_EPOCH, EXPECT_ADDRESS } expect;
+    enum { EXPECT_EPOCH, EXPECT_PEERS, EXPECT_ADDRESS } expect;
+    struct pawli_instant polls[POLLS_IN_FLIGHT_MAX]; /* their send times, the oldest first */
+    size_t n_polls;
     struct pawli_voter *voter;            /* in the service's election */
-    struct pawli_vote next_vote;          /* of the poll in flight */
+    struct pawli_vote next_vote;          /* of the oldest poll in flight */
     char announced_id[PAWLI_RUN_ID_SIZE]; /* by its peers; "" if the URL lists it */
     struct dead_peers dead;
     int64_t listed_ns; /* when it last listed its peers */
@@ -177,8 +182,9 @@ static void describe_missing_majority(struct service *service)
     if (dead != NULL && dead->count + majority(service) > total_sentinels(service))
         append_text(detail, PAWLI_REDIS_DETAIL, ". " HOW_TO_FORGET, dead->addresses);
     else
-        append_text(detail, PAWLI_REDIS_DETAIL,
-                    " and name this server process, which can take 10 s after a restart");
+        append_text(
+            detail, PAWLI_REDIS_DETAIL,
+            " within 1.5 s and name this server process, which can take 10 s after a restart");
 }
 
 static void report_discovery_failure(struct service *service)
@@ -575,14 +581,16 @@ static void poll_sentinel(struct sentinel *sentinel)
 {
     struct pawli_conn *conn = &sentinel->conn;
 
-    if (conn->state != PAWLI_CONN_READY || sentinel->expect != EXPECT_NOTHING)
+    if (conn->state != PAWLI_CONN_READY || sentinel->n_polls == POLLS_IN_FLIGHT_MAX)
         return;
-    sentinel->expect =
-        needs_peers(sentinel) && encode_peers_query(conn) == 0 ? EXPECT_PEERS : EXPECT_EPOCH;
+    if (sentinel->n_polls == 0 && needs_peers(sentinel) && encode_peers_query(conn) == 0)
+        sentinel->expect = EXPECT_PEERS;
+    if (encode_query(conn, "MASTER") < 0)
+        return;
+    sentinel->polls[sentinel->n_polls++] = pawli_instant_now();
     /* If memory runs out, the missing reply causes a reconnect. */
-    if (encode_epoch_query(conn) == 0)
-        (void)encode_address_query(conn);
-    pawli_conn_expect_reply(conn, pawli_boot_ns());
+    (void)encode_address_query(conn);
+    pawli_conn_expect_reply(conn, sentinel->polls[0].boot_ns);
 }
 
 static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
@@ -590,7 +598,7 @@ static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
     struct sentinel *sentinel = sentinel_of(conn);
     int rc;
 
-    if (sentinel->expect == EXPECT_NOTHING)
+    if (sentinel->n_polls == 0)
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
     if (sentinel->expect == EXPECT_PEERS) {
         sentinel->expect = EXPECT_EPOCH;
@@ -598,13 +606,16 @@ static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
     }
     if (sentinel->expect == EXPECT_EPOCH) {
         sentinel->expect = EXPECT_ADDRESS;
+        sentinel->next_vote.sent = sentinel->polls[0];
         return read_epoch(conn, reply);
     }
     rc = read_address(conn, reply);
     if (rc < 0)
         return rc;
-    sentinel->expect = EXPECT_NOTHING;
-    pawli_conn_expect_reply(conn, PAWLI_NEVER);
+    sentinel->expect = EXPECT_EPOCH;
+    sentinel->n_polls--;
+    memmove(sentinel->polls, sentinel->polls + 1, sentinel->n_polls * sizeof *sentinel->polls);
+    pawli_conn_expect_reply(conn, sentinel->n_polls > 0 ? sentinel->polls[0].boot_ns : PAWLI_NEVER);
     follow_primary(sentinel->service);
     return 0;
 }
@@ -622,7 +633,8 @@ static void on_sentinel_state(struct pawli_conn *conn, int code)
         return;
     }
     sentinel->voter->status = code;
-    sentinel->expect = EXPECT_NOTHING;
+    sentinel->expect = EXPECT_EPOCH;
+    sentinel->n_polls = 0;
     if (code == 0 && sentinel->voter->vote.down_after_ms > DOWN_AFTER_MAX_MS &&
         !service->warned_down_after) {
         service->warned_down_after = true;

@@ -3,7 +3,6 @@
 import time
 
 import redis_format
-import redis_format
 import waiting_harness as harness
 from waiting_harness import PROVISIONAL_S, SLOW
 
