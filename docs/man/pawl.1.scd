@@ -47,7 +47,7 @@ These options apply to every command. A TIME needs a unit: 500ms, 30s, 1h30m.
 	Do not verify the server's certificate.
 
 *--connect-timeout TIME, --command-timeout TIME*
-	Defaults: 2s and 1s.
+	Defaults: 2s and 4500ms. A short lease lowers the second.
 
 *-j, --json*
 	Print JSON. Field names and codes do not depend on the language.

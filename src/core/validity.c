@@ -7,8 +7,10 @@
 #include "platform/platform.h"
 
 #define MARGIN_MS INT64_C(50)
-#define RECENT_PROOF_DIVISOR 30
-#define RECENT_PROOF_MAX_MS 1000
+/* With the defaults, an overloaded lock keeps its queue in the store below 1.25 s (overload.c). If
+ * that were not recent, each handoff would need another request, and the queue would grow. */
+#define RECENT_PROOF_DIVISOR 15
+#define RECENT_PROOF_MAX_MS 2000
 
 /* Drift depends on the remaining time, not on the lease. If the maximum hold caps a one-hour lease
  * at a few seconds, an hour's drift would consume all of it. */

@@ -8,7 +8,6 @@
 
 #include <pawl.h>
 
-#include "core/backoff.h"
 #include "core/result.h"
 #include "net/loop.h"
 #include "platform/libc.h"
@@ -182,14 +181,11 @@ void pawli_client_fit_timeout(struct pawl_client *client, int64_t lease_ms, int6
 
 int64_t pawli_client_record_turn(struct pawl_client *client)
 {
-    const struct pawl_client_options *opts = &client->opts;
-    int64_t timeout_ms = MAX(opts->connect_timeout_ms, opts->command_timeout_ms);
-    int64_t gap_ms = MAX(timeout_ms, PAWLI_RETRY_MAX_MS) + LATE_TURN_MS;
     int64_t now_ns = pawli_boot_ns();
 
-    if (now_ns - client->last_turn_ns > gap_ms * PAWLI_NS_PER_MS)
+    if (now_ns - client->next_turn_ns > LATE_TURN_MS * PAWLI_NS_PER_MS)
         client->awake_since_ns = now_ns;
-    client->last_turn_ns = now_ns;
+    client->next_turn_ns = MAX(now_ns, pawli_loop_next_timer_ns(client->loop));
     return client->awake_since_ns;
 }
 

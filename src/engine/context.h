@@ -105,7 +105,7 @@ struct pawl_client {
     bool stopped;  /* the store is closed and must not be called */
     struct pawli_credentials credentials;
     struct pawli_freeze freeze;
-    int64_t last_turn_ns; /* these two: see pawli_client_record_turn() */
+    int64_t next_turn_ns; /* these two: see pawli_client_record_turn() */
     int64_t awake_since_ns;
     struct pawli_list active_parts; /* parts whose hold is deferred, or unfinished in the backend */
     struct pawli_map local_queues;  /* by name; see engine/admission.h */
@@ -140,9 +140,8 @@ int64_t pawli_client_request_deadline_ns(const struct pawl_client *client);
 void pawli_client_fit_timeout(struct pawl_client *client, int64_t lease_ms, int64_t round_trip_ns,
                               int64_t until_ns);
 
-/* Records that the loop is running. Returns since when it has run without a gap in which a store
- * with an outage would have tried to reconnect. Such a gap means that the client was idle and
- * healthy, or that the process was paused. */
+/* Records that the loop is running. Returns since when no timer has been so late that the process
+ * must have been paused. */
 int64_t pawli_client_record_turn(struct pawl_client *client);
 
 /* Runs a task on the loop. It always runs, but may find the client stopped. */

@@ -51,7 +51,8 @@ struct pawli_dialer {
     int error; /* the code that belongs to detail; 0: no address has failed yet */
     int64_t deadline_ns;
     /* The last attempt needed more than timeout_ms. The server may only be slow, and would then
-     * never be reached in that time. So this attempt allows a reply timeout for each step. */
+     * never be reached in that time. So this attempt allows a reply timeout for each step. The
+     * owner may set it too. */
     bool is_slow;
     bool step_timed_out; /* in this attempt */
     struct pawli_timer timer;

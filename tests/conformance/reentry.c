@@ -142,7 +142,7 @@ TEST(loss_found_by_a_release_ends_the_other_holds)
     assert_int_equal(stats_of(client_a).lost_taken, 1);
 }
 
-TEST(loss_found_by_a_confirmed_reentry_ends_the_outer_hold)
+TEST(loss_found_by_a_reentry_in_the_store_ends_the_outer_hold)
 {
     struct pawl_lock *outer = acquire(client_a, options_for(owner));
 

@@ -3,10 +3,12 @@
 import contextlib
 import re
 import socket
+import time
 
 import pytest
 
 import stores
+from cases import await_true
 from pawl_cli import USAGE, pawl, try_lock
 from proxy import Proxy
 from stores.base import free_port
@@ -70,20 +72,60 @@ class DroppingProxy(Proxy):
         return data
 
 
-def test_dropped_connection_is_replaced_and_loses_no_lock(server, actor, await_log):
+@contextlib.contextmanager
+def behind_proxies(server, proxy_class):
+    """Yield a URL that reaches each member through a proxy, and the proxies."""
     with contextlib.ExitStack() as stack:
-        proxies = {m.port: stack.enter_context(DroppingProxy(m.port)) for m in server.members}
+        proxies = {m.port: stack.enter_context(proxy_class(m.port)) for m in server.members}
         url = PORT.sub(lambda port: str(proxies[int(port[0])].port), server.url)
         if url.startswith("redis+"):
             pairs = (f"127.0.0.1:{port}=127.0.0.1:{proxy.port}" for port, proxy in proxies.items())
             url = add_query(url, "address_map=" + ";".join(pairs))
+        yield url, proxies.values()
+
+
+def test_dropped_connection_is_replaced_and_loses_no_lock(server, actor, await_log):
+    with behind_proxies(server, DroppingProxy) as (url, proxies):
         client = actor(url)
         assert client.acquire("a", key="kept") == "PAWL_OK"
-        for proxy in proxies.values():
+        for proxy in proxies:
             proxy.drops = True
         assert client.acquire("b", key="dropped") == "PAWL_OK"
         await_log("connection lost: ")
         assert client.holds("a")
+
+
+class ForgetfulProxy(Proxy):
+    """Discards the traffic of its first connections, like a firewall that has lost its state."""
+
+    n_forgotten = 0
+
+    def change(self, number, _to_server, data):
+        return data if number >= self.n_forgotten else b""
+
+
+@pytest.mark.slow
+def test_short_lease_outlasts_a_connection_that_dies_silently(server, actor):
+    with behind_proxies(server, ForgetfulProxy) as (url, proxies):
+        client = actor(url)
+        granted = client.hold("a", key="short", lease=6000)
+        for proxy in proxies:
+            proxy.n_forgotten = len(proxy.pairs)
+        await_true(lambda: time.monotonic() > granted.at + 6, "the end of the first lease")
+        assert client.release("a") == "PAWL_OK"
+
+
+class SlowProxy(Proxy):
+    def change(self, _number, to_server, data):
+        time.sleep(0 if to_server else 0.15)
+        return data
+
+
+def test_server_that_is_slower_than_the_connect_timeout_is_reached(server, actor):
+    with behind_proxies(server, SlowProxy) as (url, _):
+        client = actor(url, "ready_ms=0", "connect_timeout_ms=100")
+        assert client.acquire("a", key="slow") == "PAWL_OK"
+        assert client.release("a") == "PAWL_OK"
 
 
 @pytest.mark.slow

@@ -94,11 +94,8 @@ static void on_subscriber(void *arg, bool up)
 
 static void on_notified(void *arg, const struct pawli_notification *notification)
 {
-    const char *hold_id = notification->hold_id;
-    uint64_t token = notification->token;
-
     (void)arg;
-    FUZZ_CHECK(strlen(hold_id) <= 32 && token > 0);
+    FUZZ_CHECK(strlen(notification->hold_id) <= 32 && notification->token <= PAWLI_TOKEN_MAX);
 }
 
 static void on_log(void *arg, enum pawl_log_level level, const char *line)

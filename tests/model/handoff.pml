@@ -20,11 +20,15 @@
  *                      the acquire may have queued the waiter again after its grant had expired
  */
 #define PROVISIONAL 1
-#define LEASE 3
-#define SHORT 1                 /* kinds of notification */
-#define FULL 2
+#define LEASE 2
+#define FULL 2                  /* kinds of notification */
+#ifdef UNCONFIRMED
+#define SHORT 1
+#else
+#define SHORT 0                 /* it only causes a heartbeat, which can come at any time */
+#endif
 #ifndef TMAX
-#define TMAX 9
+#define TMAX 6
 #endif
 #define NOBODY 0
 #define HOLDER 1
@@ -120,16 +124,13 @@ proctype waiter(byte me; bit may_cancel) {
     byte sent;
 
     sent = now;
-    atomic { join(me); base[me] = sent }        /* model: handoff/queued */
+    atomic { join(me); base[me] = sent; sent = 0 }      /* model: handoff/queued */
     do
-    :: atomic {
-        message[me] & SHORT ->                  /* the next heartbeat confirms it */
-        message[me] = message[me] & FULL;
 #ifdef UNCONFIRMED
-        deadline[me] = base[me] + PROVISIONAL;
-        assert(now >= deadline[me] || is_full)
-#endif
+    :: atomic {
+        (message[me] & SHORT) && now < base[me] + PROVISIONAL -> assert(is_full)
     }
+#endif
 #ifndef LIVE
     :: atomic {                                 /* model: handoff/successor */
 #ifdef ANY_POSITION
@@ -185,7 +186,8 @@ proctype waiter(byte me; bit may_cancel) {
                 successor[me] = 0;
                 join(me);
                 base[me] = sent
-            fi
+            fi;
+            sent = 0
         }
         if
         :: deadline[me] > now -> goto work

@@ -18,7 +18,7 @@ FULL = os.environ.get("PAWL_TEST_FULL") == "1"
 # model: (size macros, [(variant macros, whether the properties must hold)])
 MODELS = {
     "handoff": (
-        ["TMAX=9" if FULL else "TMAX=7"],
+        ["TMAX=7" if FULL else "TMAX=5"],
         [
             ([], True),
             (["LIVE"], True),

@@ -39,6 +39,7 @@ static void lock_is_unconfirmed_after_freeze(void **state)
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_EUNCONFIRMED);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_EUNCONFIRMED);
+    assert_non_null(strstr(pawl_error_detail(), "this machine was frozen"));
     assert_int_equal(pawl_lock_remaining_ms(lock), 0);
     server_resume(s);
     EVENTUALLY(5000, pawl_lock_check(lock) == 0);

@@ -1,7 +1,7 @@
 /* Acquire state machine: wait queue and handoff. */
 #include "acquire_fsm_fixture.h"
 
-#define RECENT_MS 1000 /* how much of its lease a handoff may have used */
+#define RECENT_MS 2000 /* how much of its lease a handoff may have used */
 
 /* Applies a reply event with its request's send time. */
 static void step_sent(enum pawli_wait_event_kind kind, int code, int64_t sent_ns)
@@ -166,7 +166,7 @@ static void grant_in_another_reply_uses_that_send_time(void **state)
 {
     (void)state;
     queue();
-    r.now_ns = 2000 * MS;
+    r.now_ns = 2100 * MS;
     step_sent(PAWLI_WAIT_HANDOFF, 0, 1900 * MS);
     granted_from(1900 * MS);
 }

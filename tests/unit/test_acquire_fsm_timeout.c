@@ -67,7 +67,8 @@ static void long_backoff_ends_with_a_probe(void **state)
 {
     (void)state;
     begin(false);
-    r.now_ns = LIMIT_MS * MS - PAWLI_PROBE_NS - 1;
+    reply(PAWL_EBUSY);
+    tick_at(LIMIT_MS * MS - PAWLI_PROBE_NS - 1);
     reply(PAWL_EBUSY);
     assert_int_equal(r.fx.wake_ns, r.now_ns + 1);
     wake();

@@ -131,7 +131,7 @@ static void zero_selects_a_default_that_fits_the_other_options(void **state)
         assert_int_equal(set.max_hold_ms, effective[2]);
         assert_int_equal(set.grace_ms, effective[3]);
     }
-    assert_int_equal(resolved.release_timeout_ms, 1000);
+    assert_int_equal(resolved.release_timeout_ms, 4500);
     assert_int_equal(resolved.log_level, PAWL_LOG_WARN);
     assert_int_equal(
         read_client(&(client_options){ PAWL_SIZE, .release_timeout_ms = PAWL_NO_WAIT }), 0);

@@ -48,7 +48,7 @@ public interface ILockHandle : IDisposable, IAsyncDisposable
 
     /// <summary>Throws with the reason unless <see cref="IsHeld"/> is true.</summary>
     /// <exception cref="LockLostException">The work must stop.</exception>
-    /// <exception cref="LockStoreException">A clock jumped, and the store has not yet confirmed the lock.</exception>
+    /// <exception cref="LockStoreException">The lock may have ended early, as in a clock jump, and is being confirmed.</exception>
     /// <exception cref="ObjectDisposedException">The handle was disposed while it still held the lock.</exception>
     void ThrowIfLost();
 

@@ -675,7 +675,7 @@ static void renewal_after_a_loss_does_not_use_the_owners_next_entry(void **state
     stop();
 }
 
-static void handoff_promises_only_the_rest_of_the_waiters_lease(void **state)
+static void handoff_after_a_long_wait_has_the_full_lease(void **state)
 {
     (void)state;
     start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
@@ -685,6 +685,7 @@ static void handoff_promises_only_the_rest_of_the_waiters_lease(void **state)
     release(holder, 0);
     while (waiter->state == ACQUIRING)
         world_run(1);
+    assert_true(waiter->valid_until_ns - world.now_ns > (LEASE_MS - 100) * MS);
     client_cut(waiter->client);
     world_run(2 * LEASE_MS * MS);
     assert_true(waiter->token != 0 && !waiter->was_renewed);
@@ -1052,6 +1053,7 @@ struct sale {
 
 #define SALE_WORK_NS (10 * MS)
 #define SALE_WAIT_NS (2500 * MS)
+#define SALE_LEASE_MS 15000 /* six times the wait timeout, as with the defaults */
 
 static void do_nothing(struct pawli_timer *timer)
 {
@@ -1074,7 +1076,10 @@ static int run_sale(const struct sale *sale, int64_t interval_ns, int64_t durati
     int n_grants = run.n_grants;
 
     for (int64_t end_ns = world.now_ns + duration_ns; world.now_ns < end_ns;) {
-        job_arrive(impatient_job(sale->limit, SALE_WORK_NS, SALE_WAIT_NS, sale->is_canceled));
+        struct job *job = impatient_job(sale->limit, SALE_WORK_NS, SALE_WAIT_NS, sale->is_canceled);
+
+        job->hold.lease_ms = SALE_LEASE_MS;
+        job_arrive(job);
         run_until(world.now_ns + between(1, 2 * interval_ns));
     }
     return run.n_grants - n_grants;
@@ -1088,6 +1093,7 @@ static int64_t time_per_grant_ns(struct settings settings, int limit)
     for (int i = 0; i < 4 * settings.n_clients; i++) {
         struct job *job = job_new(i % settings.n_clients, limit, SALE_WORK_NS);
 
+        job->hold.lease_ms = SALE_LEASE_MS;
         job->after_release = queue_again;
         job_start(job);
     }
@@ -1101,7 +1107,7 @@ static int64_t time_per_grant_ns(struct settings settings, int limit)
 static void check_sale(const struct sale *sale, bool has_sessions)
 {
     struct settings settings = { has_sessions, .n_clients = sale->n_clients,
-                                 .delay_max_ns = 8 * MS };
+                                 .session_ms = SALE_LEASE_MS, .delay_max_ns = 8 * MS };
     int64_t grant_ns = time_per_grant_ns(settings, sale->limit);
 
     start(0, settings);
@@ -1148,7 +1154,7 @@ int main(void)
         cmocka_unit_test(late_event_does_not_hide_the_owners_next_entry),
         cmocka_unit_test(waiter_whose_entry_was_deleted_queues_again),
         cmocka_unit_test(renewal_after_a_loss_does_not_use_the_owners_next_entry),
-        cmocka_unit_test(handoff_promises_only_the_rest_of_the_waiters_lease),
+        cmocka_unit_test(handoff_after_a_long_wait_has_the_full_lease),
         cmocka_unit_test(wait_that_times_out_during_the_owners_minimum_hold_is_finished),
         cmocka_unit_test(frozen_waiter_is_not_granted_an_expired_entry),
         cmocka_unit_test(writes_that_prove_no_lease_are_repeated_slowly),

@@ -282,7 +282,7 @@ static int execute_in_session(struct message *message)
     result = call_store(request);
     if (request->entry.created != 0)
         request->entry.session = find_node(request->entry.key)->session;
-    request->ttl_ms = SESSION_TIMEOUT_MS;
+    request->ttl_ms = world.settings.session_ms;
     entries = (struct pawli_entry *)request->entries;
     for (size_t i = 0; i < request->n_entries && !request->details; i++)
         entries[i].created = entries[i].version = entries[i].session = 0;
@@ -487,8 +487,9 @@ static int64_t effective_lease_ms(struct pawli_ordered_store *store, int64_t ses
                                   int64_t lease_ms)
 {
     (void)store, (void)session;
-    return world.settings.has_sessions && lease_ms > SESSION_TIMEOUT_MS ? SESSION_TIMEOUT_MS
-                                                                        : lease_ms;
+    return world.settings.has_sessions && lease_ms > world.settings.session_ms
+               ? world.settings.session_ms
+               : lease_ms;
 }
 
 void client_cut(struct client *client)
@@ -523,7 +524,7 @@ void world_freeze(int64_t duration_ns)
     world.now_ns++;
     world.frozen_ns += duration_ns;
     observe();
-    if (!world.settings.has_sessions || duration_ns < SESSION_TIMEOUT_MS * MS)
+    if (!world.settings.has_sessions || duration_ns < world.settings.session_ms * MS)
         return;
     for (int i = 0; i < world.settings.n_clients; i++) {
         client_cut(&world.clients[i]);
@@ -561,6 +562,8 @@ void world_start(uint64_t seed, struct settings settings)
     struct pawli_url url = { 0 };
     struct pawli_store *store = NULL;
 
+    if (settings.session_ms == 0)
+        settings.session_ms = SESSION_TIMEOUT_MS;
     world = (struct world){ .settings = settings, .seed = seed };
     world.now_ns = (int64_t)(seed + 1) * RUN_NS;
     (void)sigaction(SIGABRT, &(struct sigaction){ .sa_handler = on_abort }, NULL);
@@ -609,7 +612,7 @@ void world_run(int64_t duration_ns)
             struct client *client = &world.clients[i];
 
             if (client->cut_ns != 0 && !client->has_expired &&
-                world.now_ns >= client->cut_ns + SESSION_TIMEOUT_MS * MS)
+                world.now_ns >= client->cut_ns + world.settings.session_ms * MS)
                 expire_session(client);
         }
         pawli_loop_work(world.loop);

@@ -15,6 +15,7 @@ struct settings {
      * etcd, with leases, requests that overtake each other, and watches of a whole queue. */
     bool has_sessions;
     int n_clients;
+    int64_t session_ms;   /* 0: SESSION_TIMEOUT_MS */
     int64_t delay_max_ns; /* of a message, in each direction */
     int64_t service_ns;   /* the server runs one request in this time */
     int64_t loss_ppm;     /* of a million requests or watch events */

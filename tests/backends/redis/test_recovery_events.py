@@ -7,6 +7,7 @@ import pytest
 import redis_format
 from cases import await_true
 from pawl_cli import REFUSED, USAGE, pawl, try_lock
+from proxy import Proxy
 from stores.base import find_program
 from stores.sentinel import data_server
 
@@ -43,6 +44,24 @@ def test_backup_stops_no_grants(primary, tmp_path):
     await_true(lambda: b"repl_backlog_active:0" in primary("INFO", "replication"), "no backlog")
     assert replid(primary) != first
     try_lock(primary.protected, code=0)
+
+
+def test_check_succeeds_before_the_lock_is_reclaimed(primary, actor):
+    renewals = []
+
+    def drop_renewals(_number, to_server, data):
+        if to_server and b"EVALSHA" in data:
+            renewals.append(data)
+            return b""
+        return data
+
+    with Proxy(primary.port) as proxy:
+        holder = actor(proxy.url + "?recovery_period=20s&release_timeout=0")
+        holder.hold("a")
+        proxy.change = drop_renewals
+        primary.restart()
+        await_true(lambda: renewals, "the renewal after the reconnect")
+        assert holder.check("a") == "PAWL_OK"
 
 
 def test_same_process_recovers_after_it_was_a_replica(primary, tmp_path):

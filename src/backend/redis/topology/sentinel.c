@@ -658,6 +658,8 @@ static void on_poll_timer(struct pawli_timer *timer)
 {
     struct service *service = PAWLI_CONTAINER(timer, struct service, poll_timer);
 
+    /* The engine shortens this timeout for a short lease, whose renewal needs the sentinels too. */
+    service->sentinel_opts.command_timeout_ms = service->config.opts->command_timeout_ms;
     for (size_t i = 0; i < service->election.n_voters; i++)
         poll_sentinel(service->sentinels[i]);
     schedule_poll(service);

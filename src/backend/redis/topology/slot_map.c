@@ -372,6 +372,8 @@ static void start_lookup(struct pawli_slot_reader *reader, const struct pawli_en
         return;
     }
     pawli_conn_init(&lookup->conn, reader->config, endpoint);
+    /* A lookup has only one attempt, and a silent node does not delay the others. */
+    lookup->conn.dialer.is_slow = true;
     lookup->reader = reader;
     lookup->result = PAWLI_CONNECTING;
     lookup->conn.steps = &step;

@@ -133,7 +133,7 @@ class Acquire(Case):
         code, _, token, count, left, end = self.s.acquire()
         self.assertEqual((code, token, count), (0, first[2], 1))
         self.near(end, 180000)
-        self.near(left, 5000)
+        self.near(left, 30000)
         self.check_invariants()
 
     def test_reentry_never_shortens(self):

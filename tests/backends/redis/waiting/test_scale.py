@@ -25,7 +25,8 @@ class Scale(harness.Case):
         seconds = time.monotonic() - began
         self.assertEqual(sum(len(a.find("got")) for a in waiters), 1)
         after = self.stats()
-        self.assertEqual(after.get("publish", 0) - before.get("publish", 0), 1)
+        # The second message invites the successor, if that is in another process.
+        self.assertIn(after.get("publish", 0) - before.get("publish", 0), (1, 2))
         scripts = after["evalsha"] - before["evalsha"]
         self.assertLess(scripts, 6 * 5 * seconds * SLOW)
 

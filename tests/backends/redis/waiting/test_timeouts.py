@@ -57,7 +57,10 @@ class Timeouts(Case):
             sock.connect_ex(address)
             fill.append(sock)
         waiter = self.actor(
-            "ready_ms=0", "connect_timeout_ms=500", url=f"redis://127.0.0.1:{address[1]}"
+            "ready_ms=0",
+            "connect_timeout_ms=500",
+            "command_timeout_ms=1000",
+            url=f"redis://127.0.0.1:{address[1]}",
         )
         waiter.acq("w", wait=2000)  # as long as a try can take
         self.assertIn(self.late(waiter, "w", 2), TROUBLE)
