@@ -353,7 +353,8 @@ def measure(store, event, keep=None):
         except unittest.SkipTest:
             raise unittest.SkipTest("network events need root and nftables") from None
         command = UNSHARE + command
-    counts = json.loads(subprocess.check_output(DIES_WITH_PARENT + command))
+    # Linux shares the CPU among sessions. In a common one, the proxies of all trials would starve.
+    counts = json.loads(subprocess.check_output(DIES_WITH_PARENT + command, start_new_session=True))
     if "skipped" in counts:
         raise unittest.SkipTest(counts["skipped"])
     return counts
