@@ -254,8 +254,9 @@ static void stop_leftovers(struct supervisor *s)
 
     s->term_ns = 0;
     s->kill_ns = kill_time(s, s->run->lock.options.grace_ms * MS, boot_ns());
+    /* Ignores --quiet: the exit code does not show that a part of the job was stopped. */
     if (n > 0)
-        print_notice(
+        print_error(
             _("the job left %d processes behind; stopping them (--leftover wait holds the lock "
               "for them)"),
             n);

@@ -334,7 +334,7 @@ def test_background_processes_are_stopped_before_the_release(redis, top):
         f"sleep 300 & echo $! >>{pids}; setsid sleep 300 & echo $! >>{pids}; "
         f"(sleep 300 & echo $! >>{pids}) & wait %3; exit 5"
     )
-    done = pawl(redis, "run", "k", "--", "sh", "-c", line)
+    done = pawl(redis, "run", "--quiet", "k", "--", "sh", "-c", line)
     assert done.code == 5 and "left" in done.err, done
     assert not [pid for pid in read_file(pids).split() if alive(pid)]
     assert redis("EXISTS", "k") == 0
