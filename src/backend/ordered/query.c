@@ -221,6 +221,18 @@ static void query_holders(struct query *q)
     }
 }
 
+/* A holder with another format version must not pass for another library's, because operators are
+ * advised to delete those. */
+static bool has_unreadable_holder(const struct pawli_ordered_request *request)
+{
+    size_t n_holders = pawli_count_holders(request->entries, request->n_entries);
+
+    for (size_t i = 0; i < n_holders; i++)
+        if (pawli_record_has_other_version(request->entries[i].value))
+            return true;
+    return false;
+}
+
 static void on_reply(struct pawli_ordered_request *request, int result, const char *detail)
 {
     struct query *q = PAWLI_CONTAINER(request, struct query, request);
@@ -231,6 +243,9 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
         submit(q, PAWLI_ORDERED_LIST);
     else if (request->n_entries == 0)
         finish(q, q->matched ? 0 : PAWL_ENOTLOCKED, NULL);
+    else if (!q->matched && has_unreadable_holder(request))
+        finish(q, PAWL_EVERSION,
+               "another release of pawl holds the lock in its own data format; use that release");
     else if (request->inspect)
         finish(q, describe_lock(q, pawli_count_holders(request->entries, request->n_entries)),
                NULL);

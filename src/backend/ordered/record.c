@@ -14,7 +14,8 @@
 #include "platform/libc.h"
 #include "util/random.h"
 
-#define MAGIC "pawl2"
+#define MAGIC_PREFIX "pawl"
+#define MAGIC MAGIC_PREFIX "2"
 #define HEADER_SIZE 192
 #define COUNT_DIGITS 6
 #define COUNT_MAX 999999
@@ -71,6 +72,17 @@ bool pawli_record_parse(const char *value, struct pawli_record *ret_record)
         return true;
     *ret_record = (struct pawli_record){ .mode = PAWL_MODE_EXCLUSIVE };
     return false;
+}
+
+bool pawli_record_has_other_version(const char *value)
+{
+    size_t prefix_len = strlen(MAGIC_PREFIX), n_digits;
+
+    if (value == NULL || strncmp(value, MAGIC_PREFIX, prefix_len) != 0)
+        return false;
+    n_digits = strspn(value + prefix_len, "0123456789");
+    return n_digits > 0 && value[prefix_len + n_digits] == ' ' &&
+           strncmp(value, MAGIC " ", sizeof MAGIC) != 0;
 }
 
 static const char *hold_at(const struct pawli_record *record, int index)

@@ -40,6 +40,8 @@ struct pawli_record {
 /* Returns false if the value is NULL or not pawl's. The record is then that of an exclusive lock.
  */
 bool pawli_record_parse(const char *value, struct pawli_record *ret_record);
+/* Whether pawl wrote the value in another format version. The value may be NULL. */
+bool pawli_record_has_other_version(const char *value);
 bool pawli_record_has_hold(const struct pawli_record *record, const char *id);
 /* Formats the record without the hold drop_id and with the hold add. Both may be NULL. Returns a
  * string that the caller frees, or NULL if out of memory. */
