@@ -42,7 +42,7 @@ static const struct {
     [LEVEL_OK] = { "ok", "\033[32m", N_("ok") },
     [LEVEL_INFO] = { "info", "", N_("note") },
     [LEVEL_QUESTION] = { "question", "\033[36m", N_("check") },
-    [LEVEL_SKIPPED] = { "not-permitted", "", N_("skipped") },
+    [LEVEL_SKIPPED] = { "skipped", "", N_("skipped") },
     [LEVEL_WARN] = { "warn", "\033[33m", N_("WARN") },
     [LEVEL_FAIL] = { "fail", "\033[31m", N_("FAIL") },
 };
@@ -79,8 +79,8 @@ __attribute__((format(printf, 3, 4))) static void report_add(enum level level, c
         if (!report.keep_headline)
             report.headline = text;
     }
-    report.last = json_pack("{s:s,s:s,s:s,s:o*,s:s}", "step", report.section, "id", id, "level",
-                            levels[level].json_name, "seen", json_string(text), "advice", "");
+    report.last = json_pack("{s:s,s:s,s:s,s:o*,s:s}", "step", report.section, "id", id, "severity",
+                            levels[level].json_name, "message", json_string(text), "fix", "");
     (void)json_array_append_new(report.findings, report.last);
     if (!common_options.json)
         (void)printf("  %s%s%s: %s\n", color ? levels[level].color : "",
@@ -96,7 +96,7 @@ __attribute__((format(printf, 1, 2))) static void report_fix(const char *format,
     va_start(ap, format);
     text = format_text_va(format, ap);
     va_end(ap);
-    (void)json_object_set_new(report.last, "advice", json_string(text));
+    (void)json_object_set_new(report.last, "fix", json_string(text));
     if (!common_options.json)
         (void)printf("      -> %s\n", text);
 }

@@ -278,12 +278,12 @@ void json_set_name(json_t *object, const char *name, size_t name_len)
 {
     char text[NAME_TEXT];
 
-    set_text(object, "key", printable(name, name_len, text, sizeof text));
+    set_text(object, "name", printable(name, name_len, text, sizeof text));
     if (strlen(text) == name_len && memcmp(text, name, name_len) == 0)
         return;
     for (size_t i = 0; i < name_len && 2 * i + 2 < sizeof text; i++)
         (void)snprintf(text + 2 * i, 3, "%02x", (unsigned char)name[i]);
-    set_text(object, "key_hex", text);
+    set_text(object, "name_hex", text);
 }
 
 static json_t *set_owner(json_t *object, const struct pawl_owner_info *owner)
@@ -307,7 +307,7 @@ static json_t *set_holder(json_t *object, const struct pawl_lock_info *info,
     set_int(object, "held_ms", holder->held_ms);
     set_int(object, "hard_deadline_ms", holder->hard_deadline_ms);
     (void)json_object_set_new(object, "revoked", json_boolean(holder->revoked));
-    set_text(object, "verdict", verdict_name(holder_verdict(info, holder)));
+    set_text(object, "state", verdict_name(holder_verdict(info, holder)));
     return object;
 }
 
@@ -324,12 +324,12 @@ json_t *info_json(const struct pawl_lock_info *info)
         (void)json_array_append_new(waiters, waiter);
     }
     json_set_name(object, info->name, info->name_len);
-    set_text(object, "kind", info->layout);
+    set_text(object, "layout", info->layout);
     /* Most locks have one holder, so scripts find its fields at the top level too. */
     (void)set_holder(object, info, info_worst_holder(info));
     set_text(object, "mode", mode_name(info->mode));
     set_int(object, "limit", info->limit);
-    set_int(object, "owners", (int64_t)info->n_holders);
+    set_int(object, "n_holders", (int64_t)info->n_holders);
     (void)json_object_set_new(object, "holders", holders);
     set_int(object, "n_waiters", (int64_t)info->n_waiters);
     (void)json_object_set_new(object, "waiters", waiters);

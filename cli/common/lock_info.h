@@ -71,7 +71,7 @@ const char *break_words(const struct pawl_lock_info *info, const struct pawl_own
 const char *hint_break(const struct pawl_lock_info *info, const char *flags);
 
 json_t *info_json(const struct pawl_lock_info *info);
-/* Sets "key" to the printable name, and also "key_hex" if that changed it. */
+/* Sets "name" to the printable name, and also "name_hex" if that changed it. */
 void json_set_name(json_t *object, const char *name, size_t name_len);
 /* Prints the value as one ASCII line and releases it. */
 void json_print(json_t *value);

@@ -15,7 +15,7 @@ _pawl_names()
         printf -v name %b "$name"
         [[ $name != "$typed"* || $name == *\\* ]] || COMPREPLY+=("$(printf '%q' "${name#"$before"}")")
     done < <(pawl ls --json --connect-timeout 200ms 2>/dev/null |
-        grep -oE '"key":"([^"\\]|\\u(00[A-F]|0[1-9A-F].|[13-9A-C]..|FF[0-9A-E]).)*"' |
+        grep -oE '"name":"([^"\\]|\\u(00[A-F]|0[1-9A-F].|[13-9A-C]..|FF[0-9A-E]).)*"' |
         cut -d '"' -f 4)
 }
 

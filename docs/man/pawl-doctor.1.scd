@@ -25,7 +25,8 @@ The exit code is 0 if all checks pass, 1 for warnings and 2 for failures.
 	Do not write temporary probe keys.
 
 *--json*
-	Print the findings as JSON.
+	Print the findings as JSON: {worst, findings}. Each finding has step, id, severity,
+	message and fix. A finding about the store also has server.
 
 # EXAMPLES
 

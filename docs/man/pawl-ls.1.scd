@@ -19,7 +19,9 @@ Locks of compatible clients, such as Redisson, are included. Listing does not bl
 	Include string keys that may be SET NX locks.
 
 *--json*
-	Print a JSON array.
+	Print a JSON array. The fields follow struct pawl_lock_info and struct pawl_owner_info
+	in pawl_admin.h. Locks and holders also have a state. A name that had to be escaped is
+	repeated in name_hex.
 
 # STATES
 

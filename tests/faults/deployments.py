@@ -236,7 +236,7 @@ class Files(Deployment):
 
     def keys(self):
         listing = pawl(self.store, "ls", "--json")
-        return [lock["key"] for lock in json.loads(listing.out)] if listing.code == 0 else ["?"]
+        return [lock["name"] for lock in json.loads(listing.out)] if listing.code == 0 else ["?"]
 
 
 def info(server, field):

@@ -50,7 +50,7 @@ def leases(etcd, *flags):
 
 
 def listed(url):
-    return [row["key"] for row in json.loads(pawl(url, "ls", "--json", code=0).out)]
+    return [row["name"] for row in json.loads(pawl(url, "ls", "--json", code=0).out)]
 
 
 def await_entries(etcd, count, prefix="k/"):
@@ -206,6 +206,19 @@ def test_minimum_hold_ends_although_its_lease_was_restarted(etcd, ended_s_ago, s
     end_ms = int((time.time() - ended_s_ago) * 1000)
     etcd.etcdctl("put", "--ignore-lease", key, re.sub(r"\d+\n", f"{end_ms}\n", value, count=1))
     try_lock(etcd.url, code=status)
+
+
+def test_lock_of_a_newer_format_is_neither_foreign_nor_broken(etcd):
+    pawl(etcd.url, "run", "--min-hold", "10m", "k", "--", "true", code=0)
+    key = base64.b64decode(entries(etcd)[0]["key"]).decode()
+    etcd.etcdctl("put", "--ignore-lease", key, "pawl20 unknown fields")
+    for words in (["show"], ["break"], ["break", "--now", "--foreign", "--yes"]):
+        done = pawl(etcd.url, *words, "k")
+        assert done.code != 0 and "data format" in done.err and "--foreign" not in done.err, done
+    assert "not listed: 1" in pawl(etcd.url, "ls", code=0).err
+    try_lock(etcd.url, code=BUSY)
+    etcd.etcdctl("put", "--ignore-lease", key, "pawl2-host")
+    pawl(etcd.url, "break", "--now", "--foreign", "--yes", "k", code=0)
 
 
 def test_waiter_whose_lease_ended_queues_again(etcd, job):

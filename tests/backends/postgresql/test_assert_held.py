@@ -91,7 +91,7 @@ def test_holder_that_is_paused_after_the_check_blocks_only_its_lock(any_server, 
     check(cursor, paused.hold("a").token)
     pause_past_lease(any_server, paused)
     other.acq("b")
-    await_true(lambda: show(any_server)["verdict"] == "in-transaction", "the end of the lease")
+    await_true(lambda: show(any_server)["state"] == "in-transaction", "the end of the lease")
     other.hold("c", key="other")
     assert_keeps_waiting(other, "b")
     cursor.connection.commit()

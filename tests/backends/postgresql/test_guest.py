@@ -122,7 +122,7 @@ def test_doctor_finds_damage_and_init_repairs_it_under_a_held_lock(db, actor):
         assert text in str(findings(db.url)[finding])
         pawl(db.url, "init", code=0)
         report = findings(db.url)
-        assert report["schema"]["level"] == "ok" and "state" not in report
+        assert report["schema"]["severity"] == "ok" and "state" not in report
     try_lock(db.url, code=BUSY)
 
 
@@ -189,7 +189,7 @@ def test_bloat_is_reported_and_not_scanned(db):
         INSERT INTO pawl.entry SELECT n, n, now(), 0, 0, 'k', '', NULL, repeat('x', 900)::bytea
         FROM generate_series(1, 7000) n; DELETE FROM pawl.entry""")
     db.sql("VACUUM pawl.entry")
-    assert findings(db.url)["size"]["level"] == "warn"
+    assert findings(db.url)["size"]["severity"] == "warn"
     if int(db.sql("SHOW server_version_num")) < 140000:
         pytest.skip("this server cannot scan a range of blocks")
     blocks = "SELECT pg_stat_get_xact_blocks_fetched('pawl.entry'::regclass)"
@@ -204,7 +204,7 @@ def test_looking_creates_and_repairs_nothing(db, actor):
     client = actor(db.url)
     assert client.query("inspect", "k")[0] == "PAWL_ENOTLOCKED"
     pawl(db.url, "ls", code=0)
-    assert findings(db.url)["schema"]["level"] == "info"
+    assert findings(db.url)["schema"]["severity"] == "info"
     assert not db.sql(HAS_SCHEMA)
 
     actor(f"{db.url}&recovery_period=1h").hold("a", lease=3600000)
@@ -217,7 +217,7 @@ def test_looking_creates_and_repairs_nothing(db, actor):
 def test_acquire_adds_no_table_to_a_publication_but_init_does(db):
     db.sql("CREATE PUBLICATION everything FOR ALL TABLES")
     assert "on each subscriber" in try_lock(db.url, code=DENIED).err
-    assert findings(db.url)["publication"]["level"] == "fail"
+    assert findings(db.url)["publication"]["severity"] == "fail"
     assert not db.sql(HAS_SCHEMA)
     pawl(db.url, "init", code=0)
     try_lock(db.url, code=0)
@@ -279,7 +279,7 @@ def test_hardened_server_needs_only_recovery_period_0(db):
               REVOKE ALL ON pg_stat_activity, pg_stat_replication FROM PUBLIC""")
     try_lock(f"{db.url}&recovery_period=0", code=0)
     assert "recovery_period=0, which is safe only if" in try_lock(db.url, code=DENIED).err
-    assert findings(db.url)["timeline"]["level"] == "fail"
+    assert findings(db.url)["timeline"]["severity"] == "fail"
     db.sql("GRANT ALL ON FUNCTION pg_current_wal_lsn, pg_walfile_name TO PUBLIC")
     try_lock(db.url, code=0)
 

@@ -127,7 +127,7 @@ def test_errors_name_the_fixes_and_they_are_enough(server, actor, connect):
     cursor = connect(app)
     check(cursor, actor(app).hold("a").token)
     assert "k" in pawl(app, "ls", code=0).out
-    assert findings(app)["write"]["level"] != "fail"
+    assert findings(app)["write"]["severity"] != "fail"
     for statement in (
         "TABLE pawl.entry",
         "DELETE FROM pawl.entry",
@@ -183,7 +183,7 @@ def test_ls_pages_through_the_names_of_its_prefix(server, actor):
     client.hold("after", key="shop;")
     client.wait("got", n=1102)
     locks = json.loads(pawl(url, "ls", "--json", code=0).out)
-    assert sorted(int(lock["key"]) for lock in locks) == list(range(1100))
+    assert sorted(int(lock["name"]) for lock in locks) == list(range(1100))
 
 
 @pytest.mark.parametrize("pooler", [False, True])
@@ -193,7 +193,7 @@ def test_doctor_describes_the_server(start, pooler):
     report = findings(server)
     assert ("pooler" in report) == pooler
     assert {
-        report[id]["level"] for id in ("version", "schema", "fsync", "snapshot", "dead-rows")
+        report[id]["severity"] for id in ("version", "schema", "fsync", "snapshot", "dead-rows")
     } == {"ok"}
 
 
@@ -215,4 +215,4 @@ def test_production_doctor_finds_a_server_that_asks_for_no_password(start, sslmo
 def test_doctor_finds_unsafe_settings(start):
     server = start(n_standbys=1)
     report = findings(f"{server.url}?recovery_period=0", "--production")
-    assert report["fsync"]["level"] == report["guarantee"]["level"] == "fail"
+    assert report["fsync"]["severity"] == report["guarantee"]["severity"] == "fail"

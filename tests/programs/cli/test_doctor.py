@@ -40,7 +40,7 @@ def diagnose(redis, *args, code=None):
 
 
 def levels(findings):
-    return {f["id"]: f["level"] for f in findings}
+    return {f["id"]: f["severity"] for f in findings}
 
 
 def test_safe_server_passes():
@@ -50,7 +50,7 @@ def test_safe_server_passes():
         assert redis("DBSIZE") == 0, redis("KEYS", "*")
         done = pawl(redis, "doctor")
         assert done.code == 0 and "all checks passed" in done.out and "\x1b" not in done.out, done
-        assert levels(diagnose(redis, "--read-only", code=0))["permissions"] == "not-permitted"
+        assert levels(diagnose(redis, "--read-only", code=0))["permissions"] == "skipped"
         assert levels(diagnose(redis, "--production", code=1))["auth"] == "warn"
         redis("CONFIG", "SET", "requirepass", "pw")
         url = redis.url.replace("://", "://:pw@")
@@ -79,7 +79,7 @@ def test_unsafe_settings_are_reported(redis):
         redis("REPLICAOF", "127.0.0.1", master.port)
         await_true(lambda: b"connected_slaves:1" in master("INFO", "replication"), "replica")
         assert levels(diagnose(redis, code=2)) == {"PAWL_ENOTPRIMARY": "fail"}
-        assert "use the primary's address, or list both" in diagnose(redis)[0]["advice"]
+        assert "use the primary's address, or list both" in diagnose(redis)[0]["fix"]
         assert "set min-replicas-to-write" not in pawl(master, "doctor").out
         with Redis("--replicaof", "127.0.0.1", master.port):
             await_true(lambda: b"connected_slaves:2" in master("INFO"), "a second replica")
@@ -96,11 +96,9 @@ def test_following_the_advice_makes_a_replicated_server_safe():
         await_true(lambda: b"connected_slaves:1" in primary("INFO"), "a replica")
         found = {f["id"]: f for f in diagnose(primary, "--production", code=2)}
         for check in ("aof", "recovery"):
-            assert found[check]["level"] == "fail", found
-            assert (
-                found[check]["advice"] == "add recovery_period=30s to the address of every client"
-            )
-        assert "set replica_acks" in found["replica-acks"]["advice"]
+            assert found[check]["severity"] == "fail", found
+            assert found[check]["fix"] == "add recovery_period=30s to the address of every client"
+        assert "set replica_acks" in found["replica-acks"]["fix"]
         primary("CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")
         assert levels(diagnose(primary, code=1))["recovery"] == "warn"
         assert levels(diagnose(primary, "--production", code=2))["recovery"] == "fail"
@@ -247,12 +245,12 @@ def test_unusable_server_gives_one_finding():
     with Redis() as redis:
         redis("CONFIG", "SET", "maxclients", "1")
         found = diagnose(redis, code=2)
-        assert len(found) == 1 and "max number of clients" in found[0]["seen"], found
+        assert len(found) == 1 and "max number of clients" in found[0]["message"], found
     with Redis("--busy-reply-threshold", "1") as redis:
         redis.connection.send("EVAL", "while true do end", "0")
         await_true(lambda: diagnose(redis)[0]["id"] == "PAWL_ENOTREADY", "the script is detected")
         found = diagnose(redis, code=2)
-        assert len(found) == 1 and "SCRIPT KILL" in found[0]["seen"], found
+        assert len(found) == 1 and "SCRIPT KILL" in found[0]["message"], found
         with redis.client() as other:
             other.command("SCRIPT", "KILL")
 
@@ -268,7 +266,7 @@ def test_a_lock_under_a_similar_name_is_found(redis):
         ["--prefix", "shop:", "order: 1"],
     ):
         found = [f for f in diagnose(redis, *words) if f["id"] == "namesake"]
-        assert found and found[0]["advice"].endswith("shop:order:1"), (words, found)
+        assert found and found[0]["fix"].endswith("shop:order:1"), (words, found)
     for words in (["rder:1"], ["order:2"], ["--prefix", "shop:", "order:1"]):
         assert "namesake" not in levels(diagnose(redis, *words)), words
     # If both spellings are held, two holders overlap.
@@ -304,16 +302,16 @@ def test_disabled_commands_skip_their_checks():
         assert levels(diagnose(redis, "--production", code=1))["appendfsync"] == "warn"
         assert "all checks passed" not in pawl(redis, "doctor").out
         found = diagnose(redis, code=0)
-        assert levels(found)["appendfsync"] == levels(found)["slow"] == "not-permitted", found
+        assert levels(found)["appendfsync"] == levels(found)["slow"] == "skipped", found
         assert levels(found)["permissions"] == "ok" and redis("DBSIZE") == 0
 
 
 def test_connection_errors_are_reported():
     found = diagnose("redis://127.0.0.1:1", code=2)
-    assert found[0]["id"] == "PAWL_ECONNECT" and found[0]["advice"]
+    assert found[0]["id"] == "PAWL_ECONNECT" and found[0]["fix"]
     assert diagnose("redis://no.such.host.invalid", code=2)[0]["id"] == "PAWL_ERESOLVE"
     found = diagnose("http://127.0.0.1:1", code=2)
-    assert "unknown scheme" in found[0]["seen"] and not found[0]["advice"], found
+    assert "unknown scheme" in found[0]["message"] and not found[0]["fix"], found
     with Redis("--requirepass", "x") as redis:
         assert diagnose(redis, code=2)[0]["id"] == "PAWL_EAUTH"
         wrong = redis.url.replace("redis+unix://", "redis+unix://:bad@")
@@ -323,11 +321,11 @@ def test_connection_errors_are_reported():
 
 def test_production_lists_the_manual_checks():
     found = diagnose("redis://127.0.0.1:1", "--production", code=2)
-    assert sum(f["level"] == "question" for f in found) >= 8
+    assert sum(f["severity"] == "question" for f in found) >= 8
     page = read_file(os.path.join(SOURCE, "docs", "production-checklist.md"))
     for finding in found:
-        if finding["level"] == "question":
-            assert finding["seen"].split("?")[0] in page.replace("\n", " "), finding
+        if finding["severity"] == "question":
+            assert finding["message"].split("?")[0] in page.replace("\n", " "), finding
 
 
 def test_findings_for_a_held_lock(redis):
@@ -371,7 +369,7 @@ def test_dead_and_stopped_holders_are_reported():
             assert f"start with: process {job} is stopped" in pawl(redis, "doctor", "k").out
             assert f"(process {job} is stopped)" in pawl(redis, "show", "k").out
             found = [f for f in diagnose(redis, "k") if f["id"] == "stopped"]
-            assert found[0]["level"] == "warn" and f"kill -CONT {job}" in found[0]["advice"], found
+            assert found[0]["severity"] == "warn" and f"kill -CONT {job}" in found[0]["fix"], found
 
 
 def test_detects_a_deadlock(redis):
@@ -385,7 +383,7 @@ def test_detects_a_deadlock(redis):
     ):
         await_true(lambda: levels(diagnose(redis, "a")).get("cycle") == "fail", "cycle")
         found = [f for f in diagnose(redis, "a", code=2) if f["id"] == "cycle"]
-        assert "a -> b -> a" in found[0]["seen"], found
+        assert "a -> b -> a" in found[0]["message"], found
 
 
 def test_detects_a_deadlock_between_nested_runs(redis, top):
@@ -399,10 +397,10 @@ def test_detects_a_deadlock_between_nested_runs(redis, top):
     ):
         await_true(lambda: levels(diagnose(redis, "a")).get("cycle") == "fail", "cycle")
         found = [f for f in diagnose(redis, "a", code=2) if f["id"] == "cycle"][0]
-        assert "a -> b -> a" in found["seen"], found
+        assert "a -> b -> a" in found["message"], found
         assert levels(diagnose(redis, "c"))["cycle"] == "ok"
         # The suggested command resolves the deadlock.
-        command = found["advice"].split(": ", 1)[1]
+        command = found["fix"].split(": ", 1)[1]
         assert pawl(redis, *shlex.split(command)[1:], "--yes", "--now").code == 0, command
         await_true(lambda: levels(diagnose(redis, "b")).get("cycle") != "fail", "no cycle")
 
@@ -464,7 +462,7 @@ def test_permission_error_suggests_the_prefix(redis):
     url = user(redis)
     assert "--prefix" in pawl(url, "run", "-n", "k", "--", "true").err
     found = [f for f in diagnose(url, "k", code=2) if f["id"] == "PAWL_ENOPERM"]
-    assert "--prefix" in found[0]["advice"], found
+    assert "--prefix" in found[0]["fix"], found
 
 
 def test_acl_agrees_with_the_protocol_page():
@@ -510,7 +508,7 @@ def test_library_findings_are_translated():
     with Redis("--maxmemory-policy", "allkeys-lru") as redis:
         done = pawl(redis, "doctor", "--json", env=environment(redis, LANG="zh_CN.UTF-8"))
         [finding] = [f for f in json.loads(done.out)["findings"] if f["id"] == "eviction"]
-        assert "allkeys-lru：内存" in finding["seen"] and "设置" in finding["advice"], finding
+        assert "allkeys-lru：内存" in finding["message"] and "设置" in finding["fix"], finding
         assert finding["server"] == redis.socket
 
 
@@ -537,4 +535,4 @@ def test_acl_rejects_stores_other_than_redis():
 def test_other_stores_get_no_advice_for_redis(top):
     assert pawl(f"file://{top}", "ls", code=0).err == "pawl: no locks\n"
     [finding] = diagnose("file:///proc/locks/x", code=2)
-    assert "folder" in finding["advice"], finding
+    assert "folder" in finding["fix"], finding

@@ -225,4 +225,4 @@ def test_chinese_help_fits_and_codes_do_not_change():
     assert pawl(None, "run", "--wait", "3", "k", "--", "true", env=env).code == USAGE
     report = json.loads(pawl(None, "doctor", "--json", env=env).out)
     assert report["worst"] == "fail" and report["findings"][0]["id"] == "PAWL_ECONNECT"
-    assert "无法" in report["findings"][0]["seen"]
+    assert "无法" in report["findings"][0]["message"]

@@ -89,18 +89,18 @@ def test_ls_lists_locks_and_nothing_else(redis):
                 lambda: [r for r in rows(redis, "second") if r["n_waiters"] == 1], "a waiter"
             )
             found = rows(redis)
-            assert [row["key"] for row in found] == ["first", "second", "redisson", "rw"], found
-            assert found[0]["verdict"] == "healthy" and found[0]["count"] == 1
-            assert found[2]["kind"] == "hash" and found[2]["count"] == 2
-            assert (found[3]["mode"], found[3]["verdict"]) == ("shared", "foreign")
+            assert [row["name"] for row in found] == ["first", "second", "redisson", "rw"], found
+            assert found[0]["state"] == "healthy" and found[0]["count"] == 1
+            assert found[2]["layout"] == "hash" and found[2]["count"] == 2
+            assert (found[3]["mode"], found[3]["state"]) == ("shared", "foreign")
             assert [h["owner"] for h in found[3]["holders"]] == ["6b1f:57", "6b1f:58"]
-            assert [row["key"] for row in rows(redis, "sec*")] == ["second"]
+            assert [row["name"] for row in rows(redis, "sec*")] == ["second"]
             redis("CONFIG", "RESETSTAT")
-            assert [row["key"] for row in rows(redis, "second")] == ["second"]
+            assert [row["name"] for row in rows(redis, "second")] == ["second"]
             assert rows(redis, "plain") == rows(redis, "none") == rows(redis, "user:1") == []
-            assert [row["key"] for row in rows(redis, "--strings", "plain")] == ["plain"]
+            assert [row["name"] for row in rows(redis, "--strings", "plain")] == ["plain"]
             assert b"cmdstat_scan" not in redis("INFO", "commandstats")
-            assert {"setnx"} < {row["key"] for row in rows(redis, "--strings")}
+            assert {"setnx"} < {row["name"] for row in rows(redis, "--strings")}
             out = pawl(redis, "ls").out.splitlines()
             assert len(out) == 5 and "sleep@" in out[1] and "healthy" in out[1], out
             assert "\x1b" not in "".join(out)
@@ -127,9 +127,9 @@ def test_a_lock_from_acquire_is_neither_dead_nor_late(redis):
     pawl(redis, "acquire", "k", code=0)
     redis_format.shift_grant_time(redis, "k", -20000)
     redis("PEXPIRE", "k", "10000")
-    assert [row["verdict"] for row in rows(redis)] == ["fixed-lease"]
+    assert [row["state"] for row in rows(redis)] == ["fixed-lease"]
     found = json.loads(pawl(redis, "doctor", "--json", "k").out)["findings"]
-    assert {f["level"] for f in found if f["step"] != "server"} <= {"ok", "info"}, found
+    assert {f["severity"] for f in found if f["step"] != "server"} <= {"ok", "info"}, found
 
 
 def test_chinese_ls_is_translated_and_aligned(redis):
@@ -149,7 +149,7 @@ def test_ls_hides_auxiliary_keys(redis):
             await_true(
                 lambda: len(redis("KEYS", "shop:pawl:*")) == 3, "a counter, a queue, heartbeats"
             )
-            assert [row["key"] for row in rows(redis, "--strings")] == ["shop:k"]
+            assert [row["name"] for row in rows(redis, "--strings")] == ["shop:k"]
 
 
 def test_backward_clock_step_gives_no_negative_age(redis):
@@ -173,14 +173,14 @@ def test_ls_handles_prefixes_and_unusual_names(redis):
         await_true(lambda: len(rows(redis, "--prefix", "p[1]:")) == len(ODD), "all held")
         found = rows(redis, "--prefix", "p[1]:")
         names = {
-            bytes.fromhex(r["key_hex"]).decode() if "key_hex" in r else r["key"] for r in found
+            bytes.fromhex(r["name_hex"]).decode() if "name_hex" in r else r["name"] for r in found
         }
         assert names == set(ODD), names
         text = pawl(redis, "ls", "--prefix", "p[1]:").out
         assert "l1\\nl2" in text and len(text.splitlines()) == len(ODD) + 1, text
         for name in ODD:
             done = pawl(redis, "show", "--prefix", "p[1]:", "--json", name)
-            assert done.code == 0 and json.loads(done.out)["kind"] == "pawl", done
+            assert done.code == 0 and json.loads(done.out)["layout"] == "pawl", done
 
 
 def test_show_prints_holder_and_waiters(redis):
@@ -218,9 +218,7 @@ def test_short_lease_is_reported_late_before_it_expires(redis):
     with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "1900ms", "k") as hold:
         await_true(lambda: redis("EXISTS", "k") == 1, "held")
         hold.send_signal(signal.SIGSTOP)
-        found = await_true(
-            lambda: {row["verdict"] for row in rows(redis)} - {"healthy"}, "a change"
-        )
+        found = await_true(lambda: {row["state"] for row in rows(redis)} - {"healthy"}, "a change")
         assert found == {"late"}
 
 
@@ -247,7 +245,7 @@ def test_holder_in_another_container_is_not_reported_dead():
             try:
                 await_true(lambda db=redis: db("EXISTS", "k") == 1, "held")
                 shown = json.loads(pawl(redis, "show", "--json", "k").out)
-                assert shown["verdict"] == "healthy", shown
+                assert shown["state"] == "healthy", shown
                 assert "not visible" in pawl(redis, "show", "k").out
                 if "--pid" in inner:
                     advice = pawl(redis, "doctor", "--symptom", "stuck", "k").out
@@ -299,8 +297,8 @@ def test_commands_agree_on_the_verdict(redis):
         shown = json.loads(pawl(redis, "show", "--json", "k").out)
         listed = rows(redis, "--strings", "k")
         found = json.loads(pawl(redis, "doctor", "--json", "k").out)["findings"]
-        assert shown["verdict"] == verdict, shown
-        assert [row["verdict"] for row in listed] == [verdict], listed
+        assert shown["state"] == verdict, shown
+        assert [row["state"] for row in listed] == [verdict], listed
         assert verdict in [f["id"] for f in found if f["step"] == "renewal"], found
         state = [
             line for line in pawl(redis, "show", "k").out.splitlines() if line.startswith("state")
@@ -386,7 +384,7 @@ def test_every_command_explains_an_unusable_server():
         refused(redis.url.replace("//", "//looker:y@", 1), "WRONGPASS", DENIED)
         redis("CONFIG", "SET", "maxmemory", "1kb")
         refused(redis, "memory", REFUSED, [c for c in EVERY if "new" in c or "verify" in c])
-        assert rows(redis)[0]["key"] == "k" and pawl(redis, "show", "k").code == 0
+        assert rows(redis)[0]["name"] == "k" and pawl(redis, "show", "k").code == 0
         assert pawl(redis, "break", "--yes", "k").code == 0 and redis_format.is_revoked(redis, "k")
         assert pawl(redis, "break", "--yes", "--now", "k").code == 0
         assert redis("EXISTS", "k") == 0

@@ -44,7 +44,7 @@ def test_conflicting_limit_names_both_values(redis):
 def test_min_hold_runs_a_short_job_once(redis):
     options = ["--min-hold", "10m", "--on-busy", "skip"]
     assert [try_run(redis, *options).out for _ in range(2)] == ["ran\n", ""]
-    assert show(redis)["verdict"] == "min-hold"
+    assert show(redis)["state"] == "min-hold"
     assert pawl(redis, "break", "--yes", "k").code == 0
     assert not held(redis)
 

@@ -111,6 +111,19 @@ def test_lists_and_diagnoses_every_store(store, tmp_path):
         assert board.api("doctor")["findings"]
 
 
+def test_json_names_are_those_of_the_command(redis, tmp_path):
+    with Dashboard(tmp_path, redis.url) as board, job(redis.url, "job", "first"):
+        [lock] = until(lambda: board.api("locks")["locks"])
+        shown = json.loads(pawl(redis, "show", "--json", "job").out)
+        assert lock.keys() <= shown.keys()
+        assert lock["holders"][0].keys() - shown["holders"][0].keys() == {"break_command"}
+        findings = json.loads(pawl(redis, "doctor", "--json").out)["findings"]
+        assert board.api("doctor")["findings"][0].keys() - set().union(*findings) == {
+            "format",
+            "args",
+        }
+
+
 def test_modes_queue_and_metrics(redis, tmp_path):
     with job(redis.url, b"cron\xff\n", "done", "--min-hold=2m") as process:
         process.communicate()
@@ -144,7 +157,7 @@ def test_stuck_holders_come_first_with_the_verdicts_of_ls(redis, tmp_path):
     with Dashboard(tmp_path, redis.url) as board, contextlib.ExitStack() as jobs:
         for name in ("old", "new", "frozen", "killed's"):
             jobs.enter_context(job(redis.url, name, "job")).stdout.readline()
-        holders = {lock["key"]: lock for lock in json.loads(pawl(redis, "ls", "--json").out)}
+        holders = {lock["name"]: lock for lock in json.loads(pawl(redis, "ls", "--json").out)}
         os.kill(holders["killed's"]["pid"], signal.SIGKILL)
         os.kill(holders["frozen"]["pid"], signal.SIGSTOP)
         jobs.callback(os.kill, holders["frozen"]["pid"], signal.SIGKILL)
@@ -153,7 +166,7 @@ def test_stuck_holders_come_first_with_the_verdicts_of_ls(redis, tmp_path):
         wanted = [("killed's", "dead"), ("frozen", "late"), ("old", "healthy"), ("new", "healthy")]
         until(lambda: states(board.api("locks")["locks"]) == wanted)
         listed = json.loads(pawl(redis, "ls", "--json").out)
-        assert {lock["key"]: lock["verdict"] for lock in listed} == dict(wanted)
+        assert {lock["name"]: lock["state"] for lock in listed} == dict(wanted)
         page = board.api("locks")
         assert page["totals"]["longest_hold_name"] == "frozen"
         command = shlex.split(page["locks"][0]["holders"][0]["break_command"])
