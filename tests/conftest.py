@@ -4,7 +4,6 @@ import contextlib
 import fnmatch
 import os
 import re
-import subprocess
 import sys
 import warnings
 from pathlib import Path
@@ -65,36 +64,6 @@ def job():
     """A function that starts a Job for the rest of the test."""
     with contextlib.ExitStack() as stack:
         yield lambda *args, **options: stack.enter_context(Job(*args, **options))
-
-
-@pytest.hookimpl(tryfirst=True)
-def pytest_cmdline_main(config):
-    """Restart pytest in a PID namespace, where the system allows one.
-
-    No test process can then outlive the run, and a bug in the way `pawl run` kills a process tree
-    cannot reach unrelated processes. The shell is PID 1 and reaps orphans.
-    """
-    if os.environ.get("PAWL_TEST_NO_UNSHARE"):
-        return
-    os.environ["PAWL_TEST_NO_UNSHARE"] = "1"
-    for user in ([], ["--map-current-user"]):
-        unshare = ["unshare", *user, "--fork", "--pid", "--mount-proc", "--kill-child"]
-        if subprocess.run([*unshare, "true"], capture_output=True, check=False).returncode == 0:
-            os.environ["PAWL_CLI_NAMESPACE"] = "1"  # required by tests/programs/cli/tree_probe.c
-            os.execvp(
-                "unshare",
-                [
-                    *unshare,
-                    "sh",
-                    "-c",
-                    '"$@"; exit $?',
-                    "sh",
-                    sys.executable,
-                    "-m",
-                    "pytest",
-                    *config.invocation_params.args,
-                ],
-            )
 
 
 def pytest_collect_file(file_path, parent):

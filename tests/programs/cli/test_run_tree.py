@@ -96,7 +96,9 @@ def test_unrelated_processes_survive_the_end_of_the_job(redis, cause, sig):
                     os.kill(pid, signal.SIGKILL)
 
 
-@pytest.mark.skipif("PAWL_CLI_NAMESPACE" not in os.environ, reason="needs a PID namespace")
+@pytest.mark.skipif(
+    "PAWL_CLI_NAMESPACE" not in os.environ, reason="needs the PID namespace of ./dev test"
+)
 def test_tree_root_must_be_the_caller_or_its_child():
     with subprocess.Popen(["sleep", "300"]) as neighbour:
         for root in ("0", "1", "-1", "parent", "reaped", str(neighbour.pid)):

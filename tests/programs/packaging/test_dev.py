@@ -268,6 +268,17 @@ def test_reconfiguring_is_quiet_unless_it_fails():
         assert "from Meson" in run(dev, "build", ok=False)
 
 
+def test_old_meson_is_reported_unless_there_is_a_newer_one():
+    with temporary_folder() as folder:
+        make_empty_checkout(folder)
+        write(folder, "meson.build", "project('x', meson_version: '>= 99.9')\n")
+        command = "env", f"PATH={folder}/bin:{os.environ['PATH']}", f"{folder}/dev", "build"
+        assert "needs Meson 99.9 or later" in run(*command, ok=False)
+        stub = '#!/bin/sh\n[ "$1" != --version ] || exec echo 99.10\necho "newer $1"; exit 1\n'
+        os.chmod(write(folder, "bin/meson", stub), 0o755)
+        assert "newer setup" in run(*command, ok=False)
+
+
 def test_noexec_tmpdir_is_avoided():
     """For example, under "docker run --tmpfs /tmp"."""
     with temporary_folder() as folder:
