@@ -66,7 +66,7 @@ public sealed class LockProblem : IResult, IActionResult
     {
         ArgumentNullException.ThrowIfNull(httpContext);
         var (response, services) = (httpContext.Response, httpContext.RequestServices);
-        var locks = httpContext.Features.Get<RequestLocks>();
+        var locks = httpContext.Features.Get<RequestUnitOfWork>();
         locks?.TakeLoss(error); // this reply reports it
         if (response.HasStarted)
         {

@@ -8,7 +8,7 @@ namespace Pawl;
 /// <summary>A connection to a lock store. Thread-safe: create one per store, usually with <c>AddPawl</c>.</summary>
 public sealed partial class LockProvider : ILockProvider, IDisposable
 {
-    private const string LastHoldProperty = "Pawl.LastHold"; // of an Activity
+    private const string LastTurnProperty = "Pawl.LastTurn"; // of an Activity
     internal static readonly TimeSpan DefaultWaitTimeout = TimeSpan.FromSeconds(5);
 
     private int disposed, reportedReentry, reportedEarlyRelease;
@@ -112,7 +112,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             cancellationToken.ThrowIfCancellationRequested();
             if (joinsFlow && request.Owner is null && timeout != TimeSpan.Zero)
             {
-                entry = await EnterCallersHoldAsync(request, timeout, blocking, cancellationToken).ConfigureAwait(false);
+                entry = await WaitForTurnAsync(request, timeout, blocking, cancellationToken).ConfigureAwait(false);
                 if (entry.Parent is null && LockOwner.Current is { } scopeOwner)
                     (entry, joinsFlow) = (entry with { Owner = scopeOwner }, false);
             }
@@ -141,26 +141,26 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             return throwIfBusy ? throw CreateBusyException(request, result.Detail, caller) : null;
         handle.BeginHold(joinsFlow, entry.Parent);
         if (entry.Parent is null)
-            caller?.SetCustomProperty(LastHoldProperty, handle.Hold);
+            caller?.SetCustomProperty(LastTurnProperty, handle.Turn);
         return handle;
     }
 
     /// <summary>How to ask the store for a lock.</summary>
-    /// <param name="Parent">The hold to re-enter, whose gate is now taken.</param>
+    /// <param name="Parent">The turn to re-enter, whose gate is now taken.</param>
     /// <param name="Owner">Null for a new owner.</param>
     /// <param name="Timeout">The time that is left.</param>
     /// <param name="TimedOut">True if another re-entry kept the gate for the whole timeout.</param>
-    private readonly record struct Entry(Hold? Parent, LockOwner? Owner, TimeSpan? Timeout, bool TimedOut = false);
+    private readonly record struct Entry(Turn? Parent, LockOwner? Owner, TimeSpan? Timeout, bool TimedOut = false);
 
     /// <summary>If the caller is nested in a holder of the lock, waits for its turn to re-enter.</summary>
-    private async ValueTask<Entry> EnterCallersHoldAsync(
+    private async ValueTask<Entry> WaitForTurnAsync(
         LockRequest request, TimeSpan? timeout, bool blocking, CancellationToken cancellationToken)
     {
-        while (Hold.Find(this, request) is { } hold)
+        while (Turn.Find(this, request) is { } turn)
         {
-            hold.RefuseUpgrade(request);
-            if (request.NameArray.Length > 1 && hold.Handle?.OwnerUnlessDisposed is { } lender
-                && Hold.IsHeldByAnotherOwner(this, request, lender))
+            turn.RefuseUpgrade(request);
+            if (request.NameArray.Length > 1 && turn.Handle?.OwnerUnlessDisposed is { } lender
+                && Turn.IsHeldByAnotherOwner(this, request, lender))
             {
                 throw new LockUsageException($"Lock '{request}' would wait for itself: the caller holds its names with "
                     + "different owners. Acquire them together from the start, or inside one LockOwner.BeginScope().")
@@ -170,17 +170,17 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             }
             var (limit, start) = (timeout ?? WaitTimeout, Stopwatch.GetTimestamp());
             var admitted = blocking
-                ? hold.Gate.Wait(limit, cancellationToken)
-                : await hold.Gate.WaitAsync(limit, cancellationToken).ConfigureAwait(false);
+                ? turn.Gate.Wait(limit, cancellationToken)
+                : await turn.Gate.WaitAsync(limit, cancellationToken).ConfigureAwait(false);
             if (!admitted)
                 return new() { TimedOut = true };
             if (limit != Timeout.InfiniteTimeSpan)
                 timeout = TimeSpan.FromTicks(Math.Max(0, (limit - Stopwatch.GetElapsedTime(start)).Ticks));
 
-            var holder = hold.Handle;
+            var holder = turn.Handle;
             if (holder is { IsLost: false, OwnerUnlessDisposed: { } owner })
-                return new(hold, owner, timeout);
-            hold.Gate.Release();
+                return new(turn, owner, timeout);
+            turn.Gate.Release();
             // A new grant would let the caller continue with what it read under the lost one.
             if (holder is { IsLost: true })
                 throw holder.CreateLostException(null);
@@ -193,7 +193,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         var hasDetail = detail != "" && detail != Native.Text(Native.pawl_strerror(Native.EBUSY));
         var message = hasDetail ? $"Lock '{request}' is busy: {detail}." : $"Lock '{request}' is busy.";
         // A trace id would not identify the caller: all consumers of one request's messages share it.
-        var own = Hold.Find(this, request) ?? caller?.GetCustomProperty(LastHoldProperty) as Hold;
+        var own = Turn.Find(this, request) ?? caller?.GetCustomProperty(LastTurnProperty) as Turn;
         if (request is { Reentrant: true, Limit: null } && own?.Overlaps(this, request) == true)
         {
             message += " The same request or job holds it. Parallel tasks take turns. A call does not re-enter with a"

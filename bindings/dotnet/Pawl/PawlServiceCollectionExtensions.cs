@@ -98,7 +98,7 @@ public static class PawlServiceCollectionExtensions
         services.AddSingleton<IHostedService>(provider =>
         {
             // Some containers give a singleton the scope that resolves it first. Here that is the root.
-            provider.GetRequiredService<RootServiceScope>();
+            provider.GetRequiredService<ContainerRoot>();
             return new ConnectAtStartup(() => Resolve<ILockProvider>(provider, key));
         });
 
@@ -109,14 +109,14 @@ public static class PawlServiceCollectionExtensions
 
     private static void AddScopedLocks(IServiceCollection services, string? key)
     {
-        services.TryAddSingleton(provider => new RootServiceScope(provider));
-        services.TryAddScoped(_ => new ServiceScope());
+        services.TryAddSingleton(provider => new ContainerRoot(provider));
+        services.TryAddScoped(_ => new ScopeLifetime());
         services.Add(key is null
             ? ServiceDescriptor.Scoped(Create)
             : ServiceDescriptor.KeyedScoped(key, (provider, _) => Create(provider)));
 
         IScopedLocks Create(IServiceProvider provider) => new ScopedLocks(Resolve<ILockProvider>(provider, key),
-            provider.GetRequiredService<RootServiceScope>().FindScope(provider));
+            provider.GetRequiredService<ContainerRoot>().FindScope(provider));
     }
 
     private static void AddSingleton<T>(IServiceCollection services, string? key, Func<IServiceProvider, T> create)

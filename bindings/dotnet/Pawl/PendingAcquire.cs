@@ -38,7 +38,7 @@ internal sealed class PendingAcquire(Task<LockHandle?> task) : IValueTaskSource<
     {
         var handle = task.GetAwaiter().GetResult();
         if (Interlocked.Exchange(ref received, 1) == 0)
-            handle?.Hold?.JoinFlow();
+            handle?.Turn?.JoinFlow();
         return handle;
     }
 }

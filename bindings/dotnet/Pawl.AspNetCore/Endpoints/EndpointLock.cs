@@ -67,9 +67,9 @@ internal sealed class EndpointLock
     public async Task RunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
     {
         var http = call.HttpContext;
-        var (locks, provider) = (RequestLocks.Of(http), GetProvider(http.RequestServices));
+        var (locks, provider) = (RequestUnitOfWork.Of(http), GetProvider(http.RequestServices));
         var request = CreateRequest(FormatNames(call), TraceId(http), minHold);
-        var chain = new LockChain(http, this, request.NameArray);
+        var chain = new EnclosingLocks(http, this, request.NameArray);
         if (locks.FindPermit(provider, request) is { } permit)
         {
             await locks.RunAsync(permit, LockScope.Request, stop => chain.RunAsync(invoke, stop));
@@ -139,7 +139,7 @@ internal sealed class EndpointLock
     /// </summary>
     private TimeSpan? GetTimeout(ILockProvider provider, LockRequest request) =>
         timeout == TimeSpan.Zero && request.Limit is null
-        && provider is LockProvider own && Hold.Find(own, request) is not null
+        && provider is LockProvider own && Turn.Find(own, request) is not null
             ? TimeSpan.FromMilliseconds(1)
             : timeout;
 

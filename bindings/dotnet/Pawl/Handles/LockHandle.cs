@@ -34,7 +34,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         Activity.Current is { IdFormat: ActivityIdFormat.W3C } activity ? activity.TraceId.ToHexString() : null;
 
     /// <summary>Null if nested calls do not re-enter this lock through the call chain.</summary>
-    public Hold? Hold { get; private set; }
+    public Turn? Turn { get; private set; }
 
     public string Name { get; private set; } = request.NameArray[0];
     public long FencingToken { get; private set; }
@@ -188,9 +188,9 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     }
 
     /// <summary>Prepares an accepted handle for its caller.</summary>
-    public void BeginHold(bool reentrant, Hold? parent)
+    public void BeginHold(bool reentrant, Turn? parent)
     {
-        Hold = reentrant ? new(this, parent) : null;
+        Turn = reentrant ? new(this, parent) : null;
         held = provider.Telemetry.BeginHold(request, FencingToken);
     }
 
@@ -325,9 +325,9 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
                 return;
             Check();
             disposed = true;
-            if (Hold is { HasReentry: true })
+            if (Turn is { HasReentry: true })
                 provider.ReportOutlivingReentry(request);
-            Hold?.End();
+            Turn?.End();
         }
         if (transaction is { Status: TransactionStatus.Active } && HoldCount == 1) // a re-entry frees nothing
             provider.ReportReleaseBeforeCommit(request);

@@ -8,21 +8,21 @@ namespace Pawl;
 /// <param name="outer">
 /// The request in which this scope was created. Either of them may commit, so a lock lasts until both have ended.
 /// </param>
-internal class HoldScope(HoldScope? outer)
+internal class UnitOfWork(UnitOfWork? outer)
 {
-    private static readonly AsyncLocal<HoldScope?> Current = new();
+    private static readonly AsyncLocal<UnitOfWork?> Current = new();
 
     // Changed only under a lock on Sync.
-    private volatile ScopedLock[] locks = []; // newest first
+    private volatile KeptLock[] locks = []; // newest first
     private volatile bool ended;
     private List<(string[] Names, Task Done)>? acquiring;
     private CancellationTokenSource? lost;
 
-    /// <summary>The reentrant holds of the caller's scope, newest first. Some may have ended.</summary>
-    public static Hold[] CurrentHolds => Current.Value?.Holds ?? [];
+    /// <summary>The reentrant turns of the caller's scope, newest first. Some may have ended.</summary>
+    public static Turn[] CurrentTurns => Current.Value?.Turns ?? [];
 
     /// <summary>The scope of the request that started the caller's flow. It may have ended.</summary>
-    public static HoldScope? CurrentRequest => Current.Value?.Request;
+    public static UnitOfWork? CurrentRequest => Current.Value?.Request;
 
     public bool HasEnded => ended;
 
@@ -45,13 +45,13 @@ internal class HoldScope(HoldScope? outer)
 
     protected object Sync { get; } = new();
 
-    protected virtual HoldScope? Request => outer;
+    protected virtual UnitOfWork? Request => outer;
 
     /// <summary>Whether the locks of an inner scope must also last until this one ends.</summary>
     protected virtual bool CoversInnerScopes => false;
 
-    private Hold[] Holds => locks.Length == 0 && outer is null ? []
-        : [.. locks.Where(held => held.IsReentrant).Select(held => held.Hold!), .. outer?.Holds ?? []];
+    private Turn[] Turns => locks.Length == 0 && outer is null ? []
+        : [.. locks.Where(held => held.IsReentrant).Select(held => held.Turn!), .. outer?.Turns ?? []];
 
     public static ObjectDisposedException CreateEndedException() => new(nameof(IScopedLocks),
         "Its request or scope has ended. Work that continues in the background needs a scope of its own.");
@@ -60,12 +60,12 @@ internal class HoldScope(HoldScope? outer)
     public void Enter() => Current.Value = this;
 
     /// <summary>Whether these are the services of this request.</summary>
-    public virtual bool Owns(ServiceScope services) => false;
+    public virtual bool Owns(ScopeLifetime services) => false;
 
     /// <summary>Called before the application gets an exception for a loss.</summary>
     public virtual void OnThrowingLoss() { }
 
-    public ScopedLock? Find(ILockProvider provider, string name) =>
+    public KeptLock? Find(ILockProvider provider, string name) =>
         Array.Find(locks, held => held.Provider == provider && held.Request.NameArray.Contains(name));
 
     public void ThrowIfLost()
@@ -84,7 +84,7 @@ internal class HoldScope(HoldScope? outer)
     /// The locks that cover the names, with one reference for the caller. All callers get them oldest first, which
     /// is also the order in which nested calls acquired them, so that their turns do not deadlock. Null if the scope has ended.
     /// </returns>
-    public async Task<ScopedLock[]?> AcquireAsync(LockWait wait, string[] names, List<ScopedLock>? granted = null)
+    public async Task<KeptLock[]?> AcquireAsync(LockWait wait, string[] names, List<KeptLock>? granted = null)
     {
         while (true)
         {
@@ -133,20 +133,20 @@ internal class HoldScope(HoldScope? outer)
     /// <summary>Releases the locks. A lock whose work is still running is released after that work.</summary>
     public Task EndAsync(bool blocking)
     {
-        ScopedLock[] held;
+        KeptLock[] held;
         lock (Sync)
             (held, locks, ended) = (locks, [], true);
-        return ScopedLock.ReleaseAllAsync(held, blocking);
+        return KeptLock.ReleaseAllAsync(held, blocking);
     }
 
     /// <summary>Takes over the caller's reference. If the scope has ended, that releases the lock.</summary>
-    protected Task AddAsync(ScopedLock held)
+    protected Task AddAsync(KeptLock held)
     {
         CancellationTokenSource? source;
         lock (Sync)
         {
             if (ended)
-                return ScopedLock.ReleaseAllAsync([held]);
+                return KeptLock.ReleaseAllAsync([held]);
             (locks, source) = ([held, .. locks], lost);
         }
         if (source is not null)
@@ -157,17 +157,17 @@ internal class HoldScope(HoldScope? outer)
     protected virtual async Task<ILockHandle> AcquireFromStoreAsync(LockWait wait, LockRequest request) =>
         await wait.Provider.AcquireAsync(request, wait.Remaining, wait.CancellationToken).ConfigureAwait(false);
 
-    private static void CancelAtLoss(ScopedLock held, CancellationTokenSource source) =>
+    private static void CancelAtLoss(KeptLock held, CancellationTokenSource source) =>
         held.Handle.LostToken.UnsafeRegister(static source => ((CancellationTokenSource)source!).Cancel(), source);
 
-    private ScopedLock? FindInSameMode(LockWait wait, string name)
+    private KeptLock? FindInSameMode(LockWait wait, string name)
     {
         var held = Find(wait.Provider, name);
         return held is null || held.Request.Limit == wait.Request.Limit ? held
             : throw new LockUsageException($"The scope already holds lock '{name}' with another Limit.") { LockName = name };
     }
 
-    private async Task AcquireMissingAsync(LockWait wait, string[] names, List<ScopedLock>? granted)
+    private async Task AcquireMissingAsync(LockWait wait, string[] names, List<KeptLock>? granted)
     {
         if (outer is { CoversInnerScopes: true })
         {
@@ -175,7 +175,7 @@ internal class HoldScope(HoldScope? outer)
             return;
         }
         var request = wait.Request.WithNames(names);
-        var held = new ScopedLock(wait.Provider, request, await AcquireFromStoreAsync(wait, request).ConfigureAwait(false));
+        var held = new KeptLock(wait.Provider, request, await AcquireFromStoreAsync(wait, request).ConfigureAwait(false));
         if (granted is not null)
         {
             held.AddReference();
@@ -185,10 +185,10 @@ internal class HoldScope(HoldScope? outer)
     }
 
     /// <summary>If the request ends meanwhile, this scope keeps the grant. A minimum hold would refuse a second one.</summary>
-    private async Task AcquireThroughAsync(HoldScope request, LockWait wait, string[] names)
+    private async Task AcquireThroughAsync(UnitOfWork request, LockWait wait, string[] names)
     {
-        List<ScopedLock> granted = [];
-        ScopedLock[]? shared = null;
+        List<KeptLock> granted = [];
+        KeptLock[]? shared = null;
         try
         {
             shared = await request.AcquireAsync(wait, names, granted).ConfigureAwait(false);
@@ -197,7 +197,7 @@ internal class HoldScope(HoldScope? outer)
         }
         finally
         {
-            await ScopedLock.ReleaseAllAsync([.. shared ?? [], .. granted]).ConfigureAwait(false);
+            await KeptLock.ReleaseAllAsync([.. shared ?? [], .. granted]).ConfigureAwait(false);
         }
     }
 }

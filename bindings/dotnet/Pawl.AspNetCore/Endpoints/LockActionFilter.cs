@@ -5,7 +5,7 @@ using Microsoft.AspNetCore.Mvc.Filters;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The outer filter of a controller action, which acquires. See <see cref="RequestLocks"/>.</summary>
+/// <summary>The outer filter of a controller action, which acquires. See <see cref="RequestUnitOfWork"/>.</summary>
 internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncActionFilter, IOrderedFilter, ILockFilter
 {
     private const int ModelValidationOrder = -2000; // ModelStateInvalidFilter.Order
@@ -42,7 +42,7 @@ internal sealed class NameActionFilter(ParameterInfo[] parameters) : IActionFilt
 {
     public int Order => int.MaxValue;
 
-    public void OnActionExecuting(ActionExecutingContext context) => LockChain.CheckNames(LockActionFilter.CallOf(context, parameters));
+    public void OnActionExecuting(ActionExecutingContext context) => EnclosingLocks.CheckNames(LockActionFilter.CallOf(context, parameters));
 
     public void OnActionExecuted(ActionExecutedContext context) { }
 }
@@ -69,5 +69,5 @@ internal sealed class LossActionFilter : IActionFilter, IPageFilter, IFilterProv
     public void OnPageHandlerExecuted(PageHandlerExecutedContext context) =>
         LocksOf(context)?.EndEndpoint(context.ExceptionHandled ? null : context.Exception);
 
-    private static RequestLocks? LocksOf(FilterContext context) => context.HttpContext.Features.Get<RequestLocks>();
+    private static RequestUnitOfWork? LocksOf(FilterContext context) => context.HttpContext.Features.Get<RequestUnitOfWork>();
 }

@@ -1,29 +1,29 @@
 namespace Pawl;
 
-/// <summary>A granted lock that nested calls can re-enter.</summary>
+/// <summary>The right to work under a granted lock. Each re-entry is a turn inside the turn of its holder.</summary>
 /// <remarks>
-/// Each async flow has a chain of its holds, innermost first. A child task inherits the chain and looks exactly like
-/// a nested call. To keep parallel children out of each other's way, a hold admits one re-entry at a time.
+/// Each async flow has a chain of its turns, innermost first. A child task inherits the chain and looks exactly like
+/// a nested call. To keep parallel children out of each other's way, a turn admits one re-entry at a time.
 /// </remarks>
-internal sealed class Hold
+internal sealed class Turn
 {
-    private static readonly AsyncLocal<Hold?> Innermost = new();
+    private static readonly AsyncLocal<Turn?> Innermost = new();
 
-    private readonly Hold root; // the first hold of this owner
+    private readonly Turn root; // the first turn of this owner
     private readonly bool shared;
-    private readonly Hold? parent; // the hold that this one re-entered
+    private readonly Turn? parent; // the turn that this one re-entered
     private volatile LockHandle? handle; // null once it has ended
-    private Hold? outer; // the next in the chain, of any name
+    private Turn? outer; // the next in the chain, of any name
     private SemaphoreSlim? gate;
 
-    public Hold(LockHandle handle, Hold? parent)
+    public Turn(LockHandle handle, Turn? parent)
     {
         (this.handle, this.parent) = (handle, parent);
         root = parent?.root ?? this;
         shared = handle.Request.Shared;
     }
 
-    /// <summary>The handle to re-enter, or null if the hold has ended.</summary>
+    /// <summary>The handle to re-enter, or null if the turn has ended.</summary>
     public LockHandle? Handle => handle;
 
     /// <summary>True if the owner is only a reader. Its re-entries are readers too, and can run in parallel.</summary>
@@ -33,36 +33,36 @@ internal sealed class Hold
     public SemaphoreSlim Gate => Volatile.Read(ref gate)
         ?? Interlocked.CompareExchange(ref gate, new(IsReadOnly ? int.MaxValue : 1), null) ?? gate;
 
-    /// <summary>True while a re-entry into an exclusive hold is running. The lock of the caller's request is not one.</summary>
+    /// <summary>True while a re-entry into an exclusive turn is running. The lock of the caller's request is not one.</summary>
     public bool HasReentry => Volatile.Read(ref gate) is { CurrentCount: 0 }
-        && !HoldScope.CurrentHolds.Any(hold => hold.handle is not null && hold.IsInside(this));
+        && !UnitOfWork.CurrentTurns.Any(turn => turn.handle is not null && turn.IsInside(this));
 
-    /// <summary>Finds the hold of the caller's flow or scope that a request would re-enter.</summary>
-    public static Hold? Find(LockProvider provider, LockRequest request)
+    /// <summary>Finds the turn of the caller's flow or scope that a request would re-enter.</summary>
+    public static Turn? Find(LockProvider provider, LockRequest request)
     {
         var match = SkipEnded(Innermost.Value);
         while (match is not null && !match.Overlaps(provider, request))
             match = match.outer = SkipEnded(match.outer);
-        var scoped = HoldScope.CurrentHolds;
+        var scoped = UnitOfWork.CurrentTurns;
         for (var i = 0; match is null && i < scoped.Length; i++)
             match = scoped[i].Overlaps(provider, request) ? scoped[i] : null;
         return match?.FindInnermost();
     }
 
-    /// <summary>Finds the hold of the same owner at whose gate the caller must wait for its turn.</summary>
-    public Hold? FindInnermost()
+    /// <summary>Finds the turn of the same owner at whose gate the caller must wait for its turn.</summary>
+    public Turn? FindInnermost()
     {
         // Inside a multi-key lock, the flow may have passed the gate already, for another of its names.
         var innermost = Innermost.Value;
         while (innermost is not null && (innermost.root != root || innermost.handle is null))
             innermost = innermost.outer;
 
-        // A hold of the scope keeps the gate of the hold that it re-entered until the scope ends. A caller that went
+        // A turn of the scope keeps the gate of the turn that it re-entered until the scope ends. A caller that went
         // to that gate would wait for its own request.
-        foreach (var hold in HoldScope.CurrentHolds)
+        foreach (var turn in UnitOfWork.CurrentTurns)
         {
-            if (hold.root == root && hold.handle is not null && (innermost is null || hold.IsInside(innermost)))
-                return hold;
+            if (turn.root == root && turn.handle is not null && (innermost is null || turn.IsInside(innermost)))
+                return turn;
         }
         return innermost;
     }
@@ -70,10 +70,10 @@ internal sealed class Hold
     /// <summary>Whether the caller's flow holds one of a request's names with an owner that excludes this one.</summary>
     public static bool IsHeldByAnotherOwner(LockProvider provider, LockRequest request, LockOwner owner)
     {
-        for (var hold = Innermost.Value; hold is not null; hold = hold.outer)
+        for (var turn = Innermost.Value; turn is not null; turn = turn.outer)
         {
-            if (hold.Overlaps(provider, request) && !(hold.IsReadOnly && request.Shared)
-                && hold.handle?.OwnerUnlessDisposed is { } other && other != owner)
+            if (turn.Overlaps(provider, request) && !(turn.IsReadOnly && request.Shared)
+                && turn.handle?.OwnerUnlessDisposed is { } other && other != owner)
             {
                 return true;
             }
@@ -93,16 +93,16 @@ internal sealed class Hold
         }
     }
 
-    /// <summary>Makes the caller's flow a re-entry of a hold that no other task knows yet. The caller must end it.</summary>
-    public Hold TakeFirstTurn()
+    /// <summary>Makes the caller's flow a re-entry of a turn that no other task knows yet. The caller must end it.</summary>
+    public Turn TakeFirstTurn()
     {
         Gate.Wait();
-        var turn = new Hold(handle!, parent: this);
+        var turn = new Turn(handle!, parent: this);
         turn.JoinFlow();
         return turn;
     }
 
-    /// <summary>Adds the hold to the caller's flow. An async method's caller does not see this.</summary>
+    /// <summary>Adds the turn to the caller's flow. An async method's caller does not see this.</summary>
     public void JoinFlow()
     {
         outer = SkipEnded(Innermost.Value);
@@ -127,14 +127,14 @@ internal sealed class Hold
         }
     }
 
-    private static Hold? SkipEnded(Hold? hold)
+    private static Turn? SkipEnded(Turn? turn)
     {
-        while (hold is { handle: null })
-            hold = hold.outer;
-        return hold;
+        while (turn is { handle: null })
+            turn = turn.outer;
+        return turn;
     }
 
-    private bool IsInside(Hold other) => parent is not null && (parent == other || parent.IsInside(other));
+    private bool IsInside(Turn other) => parent is not null && (parent == other || parent.IsInside(other));
 
     public bool Overlaps(LockProvider provider, LockRequest request) =>
         handle is { } held && held.Provider == provider && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);

@@ -1,20 +1,18 @@
-using Microsoft.Extensions.DependencyInjection;
-
 namespace Pawl;
 
 /// <summary>The locks of one provider in one dependency-injection scope.</summary>
-internal sealed class ScopedLocks(ILockProvider provider, ServiceScope? services) : IScopedLocks
+internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? services) : IScopedLocks
 {
     public CancellationToken LostToken => Scope.LostToken;
 
-    private HoldScope Scope
+    private UnitOfWork Scope
     {
         get
         {
-            var scope = services?.Holds ?? HoldScope.CurrentRequest
+            var scope = services?.Unit ?? UnitOfWork.CurrentRequest
                 ?? throw new InvalidOperationException("IScopedLocks was resolved outside a scope, so its locks would"
                     + " never be released. Resolve it from IServiceScopeFactory.CreateAsyncScope(), or use ILockProvider.");
-            return scope.HasEnded ? throw HoldScope.CreateEndedException() : scope;
+            return scope.HasEnded ? throw UnitOfWork.CreateEndedException() : scope;
         }
     }
 
@@ -40,8 +38,8 @@ internal sealed class ScopedLocks(ILockProvider provider, ServiceScope? services
         var scope = Scope;
         scope.Enter();
         // No ConfigureAwait(false): the work runs in the caller's synchronization context.
-        var locks = await scope.AcquireAsync(wait, request.NameArray) ?? throw HoldScope.CreateEndedException();
-        var turns = new Stack<Hold?>();
+        var locks = await scope.AcquireAsync(wait, request.NameArray) ?? throw UnitOfWork.CreateEndedException();
+        var turns = new Stack<Turn?>();
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(
             [cancellationToken, .. locks.Select(held => held.Handle.LostToken)]);
         try
@@ -65,7 +63,7 @@ internal sealed class ScopedLocks(ILockProvider provider, ServiceScope? services
         {
             foreach (var turn in turns)
                 turn?.End();
-            await ScopedLock.ReleaseAllAsync(locks).ConfigureAwait(false);
+            await KeptLock.ReleaseAllAsync(locks).ConfigureAwait(false);
         }
 
         void ThrowIfOneIsLost(Exception? cause)
@@ -75,52 +73,5 @@ internal sealed class ScopedLocks(ILockProvider provider, ServiceScope? services
             scope.OnThrowingLoss();
             throw LockProviderExtensions.LossOf(lost.Handle, cause);
         }
-    }
-}
-
-/// <summary>A scoped service that stands for its dependency-injection scope, and ends with it.</summary>
-internal sealed class ServiceScope : IDisposable, IAsyncDisposable
-{
-    private readonly HoldScope? request;
-    private readonly HoldScope own;
-    private HoldScope? holds;
-
-    public ServiceScope()
-    {
-        request = HoldScope.CurrentRequest;
-        own = new(request);
-    }
-
-    /// <summary>The request's own services end after its reply, but their locks must end with its pipeline.</summary>
-    public HoldScope Holds => holds ??= request?.Owns(this) == true ? request : own;
-
-    public void Dispose() => own.EndAsync(blocking: true).GetAwaiter().GetResult();
-
-    public ValueTask DisposeAsync() => new(own.EndAsync(blocking: false));
-}
-
-/// <summary>A singleton that identifies the container's root, which lasts as long as the application.</summary>
-internal sealed class RootServiceScope
-{
-    private readonly ServiceScope? rootScope;
-
-    public RootServiceScope(IServiceProvider root)
-    {
-        try
-        {
-            rootScope = root.GetService<ServiceScope>();
-        }
-        catch (InvalidOperationException)
-        {
-            // The container validates scopes, so it refuses to resolve IScopedLocks from its root too.
-        }
-    }
-
-    /// <summary>Returns null if the services belong to no scope that will end.</summary>
-    public ServiceScope? FindScope(IServiceProvider services)
-    {
-        // Outside a scope, Castle Windsor creates a new instance each time. Other containers return the root's.
-        var scope = services.GetRequiredService<ServiceScope>();
-        return scope != rootScope && scope == services.GetService<ServiceScope>() ? scope : null;
     }
 }

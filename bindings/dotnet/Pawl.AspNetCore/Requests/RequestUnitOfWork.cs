@@ -21,7 +21,7 @@ namespace Pawl.AspNetCore;
 /// throwing. What the application makes of that exception stands, unless the reply had already started.
 /// A loss that is unknown when the pipeline ends does not affect the request, whose work is committed.
 /// </remarks>
-internal sealed class RequestLocks : HoldScope
+internal sealed class RequestUnitOfWork : UnitOfWork
 {
     private readonly HttpContext http; // the server reuses it, so background tasks must check HasEnded under Sync
     private readonly RequestCancellation cancellation;
@@ -30,7 +30,7 @@ internal sealed class RequestLocks : HoldScope
     private bool inEndpoint, needsNewToken;
 
     /// <summary>Call it from the outermost middleware, so that all code of the request can re-enter its locks.</summary>
-    public RequestLocks(HttpContext http) : base(outer: null)
+    public RequestUnitOfWork(HttpContext http) : base(outer: null)
     {
         this.http = http;
         cancellation = new(this, http.Features.Get<IHttpRequestLifetimeFeature>() ?? new HttpRequestLifetimeFeature());
@@ -46,7 +46,7 @@ internal sealed class RequestLocks : HoldScope
     /// <summary>A failure after the start of the reply. That reply must not look complete, whoever handles it.</summary>
     public PawlException? LateFailure { get; set; }
 
-    protected override HoldScope Request => this;
+    protected override UnitOfWork Request => this;
 
     /// <summary>A WebSocket or a hub's connection is one request, but each of its messages commits by itself.</summary>
     protected override bool CoversInnerScopes
@@ -60,18 +60,18 @@ internal sealed class RequestLocks : HoldScope
 
     private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
 
-    public static RequestLocks Of(HttpContext http) => http.Features.Get<RequestLocks>()
+    public static RequestUnitOfWork Of(HttpContext http) => http.Features.Get<RequestUnitOfWork>()
         ?? throw new InvalidOperationException(
             "[Lock] and WithLock need AddPawl or AddKeyedPawl, also if you register an ILockProvider of your own.");
 
-    public override bool Owns(ServiceScope services)
+    public override bool Owns(ScopeLifetime services)
     {
         IServiceProvider? own;
         lock (Sync)
             own = HasEnded ? null : http.RequestServices;
         try
         {
-            return own?.GetService<ServiceScope>() == services;
+            return own?.GetService<ScopeLifetime>() == services;
         }
         catch (ObjectDisposedException) // the caller runs in the background, and the request has just ended
         {
@@ -106,7 +106,7 @@ internal sealed class RequestLocks : HoldScope
             : null;
 
     /// <summary>Takes over an endpoint's new lock, and runs the application's filters and the endpoint.</summary>
-    public async Task AddAndRunAsync(ScopedLock held, LockScope scope, Func<CancellationToken, Task> invoke)
+    public async Task AddAndRunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
     {
         if (scope == LockScope.Action)
         {
@@ -115,7 +115,7 @@ internal sealed class RequestLocks : HoldScope
         }
         // Outer code may have started a task that runs beside the endpoint. That task must not re-enter while the
         // endpoint works, so the endpoint takes the first turn.
-        var turn = held.IsReentrant ? held.Hold!.TakeFirstTurn() : null;
+        var turn = held.IsReentrant ? held.Turn!.TakeFirstTurn() : null;
         try
         {
             await AddAsync(held);
@@ -247,7 +247,7 @@ internal sealed class RequestLocks : HoldScope
             if (!HasEnded)
                 watches = [watch, .. watches];
         }
-        handle.LostToken.UnsafeRegister(static self => ((RequestLocks)self!).CancelAtLoss(), this);
+        handle.LostToken.UnsafeRegister(static self => ((RequestUnitOfWork)self!).CancelAtLoss(), this);
         return watch;
     }
 

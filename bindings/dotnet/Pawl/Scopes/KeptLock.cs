@@ -2,10 +2,10 @@ using System.Diagnostics;
 
 namespace Pawl;
 
-/// <summary>A lock of a <see cref="HoldScope"/>. The scope and each running work have a reference to it.</summary>
-internal sealed class ScopedLock(ILockProvider provider, LockRequest request, ILockHandle handle)
+/// <summary>A lock of a <see cref="UnitOfWork"/>. The scope and each running work have a reference to it.</summary>
+internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILockHandle handle)
 {
-    private ScopedLock? source; // the outer scope's lock, if this is only a turn in it
+    private KeptLock? source; // the outer scope's lock, if this is only a turn in it
     private int references = 1;
 
     public ILockProvider Provider => provider;
@@ -13,13 +13,13 @@ internal sealed class ScopedLock(ILockProvider provider, LockRequest request, IL
     public ILockHandle Handle => handle;
 
     /// <summary>Where the scope's tasks take turns. Null for the handle of a mocked provider.</summary>
-    public Hold? Hold { get; private init; } = handle is LockHandle own ? own.Hold ?? new(own, parent: null) : null;
+    public Turn? Turn { get; private init; } = handle is LockHandle own ? own.Turn ?? new(own, parent: null) : null;
 
     /// <summary>Whether calls of <see cref="ILockProvider"/> re-enter it. They never re-enter a semaphore.</summary>
-    public bool IsReentrant => handle is LockHandle { Hold: not null };
+    public bool IsReentrant => handle is LockHandle { Turn: not null };
 
     /// <summary>Drops one reference to each lock. The last reference releases the lock.</summary>
-    public static async Task ReleaseAllAsync(ScopedLock[] locks, bool blocking = false)
+    public static async Task ReleaseAllAsync(KeptLock[] locks, bool blocking = false)
     {
         foreach (var held in locks)
             await held.ReleaseAsync(blocking).ConfigureAwait(false);
@@ -28,12 +28,12 @@ internal sealed class ScopedLock(ILockProvider provider, LockRequest request, IL
     public void AddReference() => Interlocked.Increment(ref references);
 
     /// <summary>Waits until no parallel task works under the lock. The caller must end the result.</summary>
-    public async Task<Hold?> WaitForTurnAsync(LockWait wait)
+    public async Task<Turn?> WaitForTurnAsync(LockWait wait)
     {
-        while (Hold is not null)
+        while (Turn is not null)
         {
-            ObjectDisposedException.ThrowIf(Hold.Handle is null, typeof(ILockHandle));
-            var parent = Hold.FindInnermost() ?? Hold;
+            ObjectDisposedException.ThrowIf(Turn.Handle is null, typeof(ILockHandle));
+            var parent = Turn.FindInnermost() ?? Turn;
             parent.RefuseUpgrade(wait.Request);
             if (!await parent.Gate.WaitAsync(wait.Remaining, wait.CancellationToken).ConfigureAwait(false))
                 throw wait.CreateBusyException();
@@ -45,11 +45,11 @@ internal sealed class ScopedLock(ILockProvider provider, LockRequest request, IL
     }
 
     /// <summary>Waits for a turn that lasts as long as an inner scope, which may have a commit of its own.</summary>
-    public async Task<ScopedLock> ShareAsync(LockWait wait)
+    public async Task<KeptLock> ShareAsync(LockWait wait)
     {
         var turn = await WaitForTurnAsync(wait).ConfigureAwait(false);
         AddReference();
-        return new(provider, request, handle) { Hold = turn, source = this };
+        return new(provider, request, handle) { Turn = turn, source = this };
     }
 
     private ValueTask ReleaseAsync(bool blocking)
@@ -58,7 +58,7 @@ internal sealed class ScopedLock(ILockProvider provider, LockRequest request, IL
             return default;
         if (source is not null)
         {
-            Hold?.End();
+            Turn?.End();
             return source.ReleaseAsync(blocking);
         }
         if (!blocking)

@@ -3,9 +3,9 @@ using Microsoft.AspNetCore.Http;
 namespace Pawl.AspNetCore;
 
 /// <summary>The locks around the running endpoint, innermost first. It is a feature of the request.</summary>
-internal sealed class LockChain(HttpContext http, EndpointLock endpointLock, string[] names)
+internal sealed class EnclosingLocks(HttpContext http, EndpointLock endpointLock, string[] names)
 {
-    private readonly LockChain? outer = http.Features.Get<LockChain>();
+    private readonly EnclosingLocks? outer = http.Features.Get<EnclosingLocks>();
 
     /// <summary>False if the endpoint has another lock to acquire after this one.</summary>
     public bool IsComplete => Length >= (http.GetEndpoint()?.Metadata.GetOrderedMetadata<ILockFilter>().Count ?? 0);
@@ -17,7 +17,7 @@ internal sealed class LockChain(HttpContext http, EndpointLock endpointLock, str
 
     /// <summary>Call it after the application's filters, with the arguments that the endpoint will get.</summary>
     /// <exception cref="LockUsageException">The endpoint must not run.</exception>
-    public static void CheckNames(EndpointFilterInvocationContext call) => call.HttpContext.Features.Get<LockChain>()?.Check(call);
+    public static void CheckNames(EndpointFilterInvocationContext call) => call.HttpContext.Features.Get<EnclosingLocks>()?.Check(call);
 
     /// <summary>Runs what is inside this lock.</summary>
     public async Task RunAsync(Func<CancellationToken, Task> invoke, CancellationToken stop)

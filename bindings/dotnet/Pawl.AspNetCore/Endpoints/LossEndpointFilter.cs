@@ -38,7 +38,7 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
     /// </remarks>
     private static async Task RunWithResultAsync(HttpContext http, RequestDelegate handler, bool hasFilters)
     {
-        var locks = http.Features.Get<RequestLocks>();
+        var locks = http.Features.Get<RequestUnitOfWork>();
         if (!hasFilters)
             locks?.BeginEndpoint();
         try
@@ -64,8 +64,8 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
             return next;
         return async call =>
         {
-            LockChain.CheckNames(call);
-            var locks = call.HttpContext.Features.Get<RequestLocks>();
+            EnclosingLocks.CheckNames(call);
+            var locks = call.HttpContext.Features.Get<RequestUnitOfWork>();
             locks?.BeginEndpoint();
             object? result;
             try

@@ -6,14 +6,14 @@ namespace Pawl.AspNetCore;
 /// <remarks>Every request gets it, because middleware and model binding copy the token before any lock is acquired.</remarks>
 internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
 {
-    private readonly RequestLocks locks;
+    private readonly RequestUnitOfWork locks;
     private readonly IHttpRequestLifetimeFeature server;
     private volatile CancellationTokenSource source = new();
     private CancellationTokenRegistration onDisconnect;
     private CancellationToken token;
     private bool renewed;
 
-    public RequestCancellation(RequestLocks locks, IHttpRequestLifetimeFeature server)
+    public RequestCancellation(RequestUnitOfWork locks, IHttpRequestLifetimeFeature server)
     {
         (this.locks, this.server, token) = (locks, server, source.Token);
         ObserveDisconnect();
