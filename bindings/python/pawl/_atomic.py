@@ -6,6 +6,7 @@ three methods of the connection that can end a transaction, until one of them ha
 
 import contextlib
 import functools
+import threading
 from collections.abc import Callable
 from typing import Any
 
@@ -30,10 +31,17 @@ class Transaction:
         self.at_end = contextlib.ExitStack()
         self.owner = Owner()
         self._connection = connection
+        self._thread = threading.get_ident()
         self._override(_ATTRIBUTE, self)
         self._override("commit", functools.partial(self._commit, connection.commit))
         self._override("rollback", functools.partial(self._end_with, connection.rollback))
         self._override("close", functools.partial(self._end_with, connection.close))
+
+    @property
+    def is_open_on_another_thread(self) -> bool:
+        """If so, the caller has a connection of its own, and does not see this one's writes."""
+        is_open = vars(self._connection).get(_ATTRIBUTE) is self
+        return is_open and self._thread != threading.get_ident()
 
     def _override(self, name: str, value: object) -> None:
         attributes = vars(self._connection)

@@ -66,7 +66,7 @@ class Block:
     def begin(self) -> None:
         self._request_scope = scope_that_keeps(self.hold)
         if self._request_scope:
-            check_before_commit(self.hold)
+            check_before_commit(self.hold, self._request_scope)
         self.enclose_caller()
 
     def enclose_caller(self) -> None:
@@ -105,7 +105,7 @@ class Block:
             # The garbage collector closes generators on any thread or greenlet, which must not wait.
             if isinstance(error, GeneratorExit):
                 self.hold._abandon()
-            elif not (self._request_scope and self._request_scope.keep(self.hold)):
+            elif not (self._request_scope and self._request_scope.keep(self.hold, self.task)):
                 self.hold.release()
         except LockLost:
             if error is None:
@@ -117,7 +117,7 @@ class Block:
         released = None
         if isinstance(error, GeneratorExit):  # a coroutine that is being closed must not suspend
             self.hold._abandon()
-        elif not (self._request_scope and self._request_scope.keep(self.hold)):
+        elif not (self._request_scope and self._request_scope.keep(self.hold, self.task)):
             released = self.hold._start_release()
         canceled_by_loss = self._withdraw_cancel() and isinstance(error, asyncio.CancelledError)
 

@@ -100,7 +100,8 @@ class Client(native.Unpicklable):
                 decorator, a str is a template such as "order:{order_id}", and a function computes
                 one or more names from the call's arguments. Duplicates count once, and there can
                 be 256 different names.
-            wait: The wait timeout. 0 tries once, and None waits forever. Default: 5 seconds.
+            wait: The wait timeout. 0 tries once, and None waits forever. Default: 5 seconds, or 0
+                with min_hold.
             lease: How long the lock outlives a crash: 0.1 to 3600 seconds. Default: 30.
             max_hold: When the work must stop. None means no limit. Default: 180 seconds.
             grace: The time from max_hold to the forced release, capped at a third of the lease.

@@ -55,12 +55,14 @@ def scope_that_keeps(hold: Hold) -> RequestScope | None:
     return _scope_of_atomic_request(hold.names)
 
 
-def check_before_commit(hold: Hold) -> None:
+def check_before_commit(hold: Hold, request: RequestScope) -> None:
     """Make Django's open transactions roll back if a hold is lost after its block has ended."""
     if "django.db" in sys.modules and sys.modules["django.conf"].settings.configured:
         connections = sys.modules["django.db"].connections.all()
         for transaction in filter(None, map(open_transaction, connections)):
             transaction.holds.append(hold)
+            if transaction not in request.transactions:
+                request.transactions.append(transaction)
 
 
 def _scope_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:

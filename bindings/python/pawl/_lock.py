@@ -144,12 +144,15 @@ class Lock(BlockManager[Handle]):
 
     def _acquire_for(self, block: Block | None, default_wait_ms: int = 0) -> Handle:
         handle = self._new_handle(block)
+        options, owner = self._settings.options, self._choose_owner(handle, block)
+        wait_ms = default_wait_ms or self._settings.connector.wait_ms
+        request = _request.current.get()
         try:
-            handle._acquire(
-                self._settings.options,
-                self._choose_owner(handle, block),
-                default_wait_ms or self._settings.connector.wait_ms,
-            )
+            if request and request.thread_pool:
+                with request.thread_pool.waiting_for(handle.names) as may_wait:
+                    handle._acquire(options if may_wait else _as_try(options), owner, wait_ms)
+            else:
+                handle._acquire(options, owner, wait_ms)
         except LockBusy as error:
             _explain_own_hold(error, handle)
             raise
@@ -199,7 +202,7 @@ class Lock(BlockManager[Handle]):
         blocks = _blocks_with_names(handle) if innermost.get() else []
         enclosing = [outer.hold for outer in blocks]
         request = _request.current.get()
-        kept = request.lend(handle, enclosing) if request else []
+        kept = request.lend(handle, enclosing, current_task()) if request else []
         if enclosing or kept:
             lenders = [outer.hold for outer in blocks if outer.task == current_task()] + kept
             owner = explicit or _borrowed_owner(lenders, handle, block is not None) or owner
@@ -207,6 +210,12 @@ class Lock(BlockManager[Handle]):
             for held in handle._reentered:
                 held._check_reentry(handle)
         return owner
+
+
+def _as_try(options: native.LockOptions) -> native.LockOptions:
+    options = native.LockOptions.from_buffer_copy(options)
+    options.wait_ms = native.NO_WAIT
+    return options
 
 
 def _literal_name(name: Name | NameFunction) -> str:
@@ -248,7 +257,15 @@ def _borrowed_owner(lenders: list[Hold], handle: Handle, is_block: bool) -> Owne
 
 
 def _explain_own_hold(error: LockBusy, handle: Handle) -> None:
-    if not handle._settings.options.limit and _blocks_with_names(handle):
+    if handle._settings.options.limit:
+        return
+    request = _request.current.get()
+    if request and request.keeps_a_name_of(handle):
+        error.args = (
+            f"{error}. Its own request holds it, and may not have committed yet. To release it "
+            "before a background task, lock and commit in a `with` block inside the endpoint",
+        )
+    elif _blocks_with_names(handle):
         error.args = (
             f"{error}. An enclosing block holds it, but only the same task or thread "
             "re-enters without owner=handle.owner",

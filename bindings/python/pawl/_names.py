@@ -53,7 +53,7 @@ def _expand(template: str, arguments: Mapping[str, object]) -> list[str]:
             texts = {format_value(value, format_spec or "", conversion == "s") for value in values}
             choices.append(sorted(texts))
     count = math.prod(map(len, choices))
-    if not 1 <= count <= native.NAMES_MAX:
+    if count > native.NAMES_MAX:
         raise InvalidLockName(
             f"{template!r} gives {count} lock names: must be 1 to {native.NAMES_MAX}"
         )

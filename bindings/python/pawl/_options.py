@@ -90,6 +90,8 @@ def lock_options(
         flags=0 if renew else native.NO_RENEW,
         mode=native.MODE_SHARED if shared else native.MODE_EXCLUSIVE,
     )
+    if options.min_hold_ms and wait is DEFAULT:
+        options.wait_ms = native.NO_WAIT  # a repeat that waited out the minimum hold would run
     if limit is not None:
         if shared or not 1 <= limit <= native.LIMIT_MAX:
             raise UsageError(f"limit={limit}: must be 1 to {native.LIMIT_MAX}, without shared=True")

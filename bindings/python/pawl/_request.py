@@ -12,7 +12,9 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
+from ._atomic import Transaction
 from ._hold import Hold, check_unreleased, logging_late_loss
+from ._thread_pool import ThreadPool
 
 # Gets a decorated function and the positional arguments of its call. None means unknown.
 EndpointTest = Callable[[Callable[..., Any], Sequence[object]], "bool | None"]
@@ -27,14 +29,25 @@ class Middleware:
 
 
 class RequestScope:
-    """Mutable and thread-safe, because the request's tasks and threads have copies of the context."""
+    """Mutable and thread-safe, because the request's tasks and threads have copies of the context.
+
+    Attributes:
+        is_own_code: Whether the caller is a step of the request, and not background work. Its
+            argument says whether the caller is on the task or thread that acquired the lock.
+        thread_pool: Where the request's synchronous code runs, if waiters could use that up.
+        transactions: Django's transactions that have work under the kept holds.
+    """
 
     def __init__(self, is_endpoint: EndpointTest) -> None:
         self.is_endpoint = is_endpoint
+        self.is_own_code: Callable[[bool], bool] = lambda _: True
+        self.thread_pool: ThreadPool | None = None
+        self.transactions: list[Transaction] = []
         self._mutex = threading.Lock()
         self._is_open = True
         self._acquired: list[Hold] = []
         self._kept: dict[Hold, Hold | None] = {}  # each with its latest re-entry
+        self._acquirers: dict[Hold, object] = {}  # the task or thread of each kept hold
 
     @property
     def keeps_locks(self) -> bool:
@@ -53,22 +66,24 @@ class RequestScope:
         """Raise LockLost if the request still uses a lock that it has lost."""
         check_unreleased(self._acquired)
 
-    def keep(self, hold: Hold) -> bool:
+    def keep(self, hold: Hold, task: object) -> bool:
         """Take over the hold of a block that ends. Return False if the block must release it."""
         # A loss must be raised now, while the framework can still roll back.
         if hold._released or hold._find_loss():
             return False
         with self._mutex:
             if self._is_open:
-                self._kept[hold] = None
+                self._kept[hold], self._acquirers[hold] = None, task
             return self._is_open
 
-    def lend(self, hold: Hold, enclosing: Sequence[Hold]) -> list[Hold]:
+    def lend(self, hold: Hold, enclosing: Sequence[Hold], task: object) -> list[Hold]:
         """Return the kept holds that an acquire may re-enter. Each admits one at a time.
 
-        A task that was started inside their block still has them in `enclosing`. That task must
-        wait, because it would run beside the commit.
+        Background work must wait, because it would read before the request's commit. A task that
+        was started inside a kept hold's block still has that hold in `enclosing`.
         """
+        if any(transaction.is_open_on_another_thread for transaction in self.transactions):
+            return []
         with self._mutex:
             lenders = [
                 kept
@@ -76,9 +91,14 @@ class RequestScope:
                 if kept not in enclosing
                 and kept._shares_a_name_with(hold)
                 and (borrower is None or borrower._released)
+                and self.is_own_code(self._acquirers[kept] == task)
             ]
             self._kept.update(dict.fromkeys(lenders, hold))
         return lenders
+
+    def keeps_a_name_of(self, hold: Hold) -> bool:
+        with self._mutex:
+            return any(kept._shares_a_name_with(hold) for kept in self._kept)
 
     def close(self) -> None:
         """Release the kept locks. A loss is logged, not raised."""

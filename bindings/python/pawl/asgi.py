@@ -1,6 +1,8 @@
 """Middleware for FastAPI, Starlette and other ASGI frameworks."""
 
+import asyncio
 import inspect
+import sys
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -8,6 +10,7 @@ from . import _request
 from ._errors import Error, LockLost
 from ._hold import logging_late_loss
 from ._http import CONTENT_TYPE, HANDLED, Body, response_body
+from ._thread_pool import ThreadPool
 
 __all__ = ["ErrorMiddleware"]
 
@@ -29,6 +32,11 @@ class ErrorMiddleware:
             return await self.app(scope, receive, send)
         request = _request.RequestScope(lambda function, _: _is_endpoint(scope, function))
         response = _Response(scope, request, send)
+        request.is_own_code = lambda is_acquirer: (
+            (is_acquirer and not response.has_ended) or _is_called_by_pipeline()
+        )
+        if (threads := sys.modules.get("anyio.to_thread")) and asyncio._get_running_loop():
+            request.thread_pool = ThreadPool(threads.current_default_thread_limiter())
         try:
             try:
                 with _request.entered(request):
@@ -56,6 +64,25 @@ def _is_endpoint(scope: Any, function: Callable[..., Any]) -> bool | None:
     if isinstance(endpoint, type):
         endpoint = getattr(endpoint, scope["method"].lower(), None)
     return endpoint is not None and inspect.unwrap(endpoint) is inspect.unwrap(function)
+
+
+def _is_called_by_pipeline() -> bool:
+    """True in middleware, a dependency or a streamed body. False in any background task.
+
+    Only the call stack tells them apart: they share the request's context, its task and its threads.
+    FastAPI runs a synchronous dependency's commit through contextlib, on a worker thread of AnyIO.
+    """
+    frame, callee = sys._getframe(1).f_back, ""
+    while frame:
+        module = frame.f_globals.get("__name__", "")
+        package = module.partition(".")[0]
+        if package in ("starlette", "fastapi") or module == __name__:
+            return not module.endswith(".background")
+        if package == "anyio" and callee == "contextlib.__exit__":
+            return True
+        callee = f"{module}.{frame.f_code.co_name}"
+        frame = frame.f_back
+    return False
 
 
 class _Response:

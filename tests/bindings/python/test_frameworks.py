@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import threading
 import time
 
 import pytest
@@ -195,39 +196,73 @@ def test_fastapi_refuses_a_synchronous_dependency_without_the_middleware(client)
     assert get_statuses(app, ["/call_helper"]) == [200]  # that lock ends before the endpoint
 
 
-def test_fastapi_lends_a_kept_lock_to_its_request_but_not_to_the_endpoints_tasks(client, app):
+@pytest.mark.parametrize("is_async", [False, True])
+def test_fastapi_lends_a_kept_lock_to_its_commit_but_not_to_background_work(client, app, is_async):
     from fastapi import BackgroundTasks, Depends
 
-    entered, children = [], []
+    entered, refused = [], []
 
-    async def enter(who):
-        with contextlib.suppress(pawl.LockBusy):
-            async with client.lock("k", wait=0):
+    def enter(who):
+        try:
+            with client.lock("k", wait=0):
                 entered.append(who)
-                await asyncio.sleep(0.01)
+        except pawl.LockBusy as error:
+            refused.append("own request holds it" in str(error))
 
-    async def session():
+    async def enter_async(who):
+        enter(who)
+
+    def session():
         yield
-        await enter("commit")
+        enter("commit")
 
-    async def in_parallel():
-        await asyncio.gather(*children, return_exceptions=True)
-        await asyncio.gather(enter("parallel"), enter("parallel"))
+    async def session_async():
+        yield
+        await asyncio.create_task(enter_async("task of a dependency"))
+        enter("async commit")
 
-    def on_a_thread():
-        with client.lock("k", wait=0):
-            entered.append("thread")
+    def work(background: BackgroundTasks):
+        background.add_task(enter, "background thread")
+        background.add_task(enter_async, "background task")
 
-    @app.get("/", dependencies=[Depends(session)])
-    @client.lock("k")
-    async def work(background: BackgroundTasks):
-        children.append(asyncio.create_task(enter("child")))
-        background.add_task(in_parallel)
-        background.add_task(on_a_thread)
+    async def work_async(background: BackgroundTasks):
+        background.add_task(asyncio.wait, [asyncio.create_task(enter_async("child"))])
+        work(background)
 
+    route = app.get("/", dependencies=[Depends(session), Depends(session_async)])
+    route(client.lock("k")(work_async if is_async else work))
     assert get_statuses(app, ["/"]) == [200]
-    assert sorted(entered) == ["commit", "parallel", "thread"]
+    assert (entered, refused) == (["async commit", "commit"], [True] * (3 + is_async))
     assert is_free(client, "k")
+
+
+@pytest.mark.parametrize("buyers, served", [(100, 100), (400, 200)])
+def test_fastapi_waiters_leave_threads_for_the_holder_and_others(client, app, buyers, served):
+    import anyio.to_thread
+    import httpx
+
+    @app.get("/{sku}", response_model=str)  # validated on another thread, under the lock
+    @client.lock("{sku}", wait=60)
+    def sell(sku: str):
+        return sku
+
+    async def main():
+        pool, threads = anyio.to_thread.current_default_thread_limiter(), threading.active_count()
+        http = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://a")
+        holder = await client.lock("tea").acquire_async()
+        requests = [asyncio.create_task(http.get("/tea")) for _ in range(buyers)]
+        while pool.borrowed_tokens + sum(request.done() for request in requests) < buyers or (
+            pool.borrowed_tokens > served
+        ):
+            await asyncio.sleep(0.01)
+        assert (await http.get("/cup")).status_code == 200
+        assert threading.active_count() - threads < served + 100
+        await holder.release_async()
+        statuses = sorted(reply.status_code for reply in await asyncio.gather(*requests))
+        assert statuses == [200] * served + [409] * (buyers - served)
+        assert pool.total_tokens == 40
+
+    asyncio.run(main())
 
 
 def test_fastapi_keeps_only_the_endpoints_lock_and_aborts_a_stream_that_loses_it(client, app):

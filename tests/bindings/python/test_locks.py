@@ -108,6 +108,14 @@ def test_readers_and_minimum_hold(client):
     assert not is_free(client, "m")
 
 
+def test_repeat_does_not_wait_out_a_minimum_hold_by_default():
+    with pawl.Client("memory://repeat", wait=60) as client:
+        once = client.lock("m", min_hold=30)
+        once.acquire().release()
+        with pytest.raises(pawl.LockBusy):
+            once.acquire()
+
+
 def test_fixed_lease_ends_unless_extended(client):
     with client.lock("a", renew=False) as extended:
         extended.extend(timedelta(minutes=2))

@@ -70,6 +70,14 @@ def test_collection_gives_one_lock_for_each_element(client, collection):
     assert free_orders(collection([3, 1, 3.0] * 200)) == [2]
 
 
+def test_empty_collection_in_one_of_several_names_is_no_error(client):
+    @client.lock("stock:{skus}", "coupon:{coupons}")
+    def buy(skus, coupons):
+        return pawl.current_handle().names
+
+    assert buy(["tea"], []) == ("stock:tea",)
+
+
 def test_two_collections_give_every_combination(client):
     assert names(client, "{value[0]}{value[1]}", [["a", "b"], [1, 2]]) == ("a1", "a2", "b1", "b2")
 

@@ -1,8 +1,10 @@
 """Sends requests to locked Django views under ATOMIC_REQUESTS. Argument: the store's URL."""
 
 import asyncio
+import contextvars
 import sys
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import django
 import pytest
@@ -109,6 +111,13 @@ def lose_after_block(request):
     return response
 
 
+def sell_beside_a_thread(request):
+    response = sell_in_block(request)
+    with ThreadPoolExecutor() as pool, pytest.raises(pawl.LockBusy, match="own request"):
+        pool.submit(contextvars.copy_context().run, locks.lock("stock").acquire).result()
+    return response
+
+
 def sell_cart(request):
     with transaction.atomic():  # a savepoint, whose end must not release
         acquire_for_transaction(locks.lock("stock", "cup", "stock"))
@@ -130,6 +139,7 @@ urlpatterns = [
         "download": download,
         "order": order,
         "computed": computed,
+        "thread": sell_beside_a_thread,
         "slow": slow,
         "cart": sell_cart,
         "locked-cart": locks.lock("stock")(sell_cart),
@@ -169,6 +179,8 @@ for send in (get, get_async):
         assert not any(map(others.inspect, ("stock", "cup", "tea"))), view
     assert send("/lose-after-block") == 503
     assert run("SELECT quantity FROM stock") == (3,)
+    run("UPDATE stock SET quantity = 4")
+    assert send("/thread") == 200
 
 held_after_commit.clear()
 assert b"".join(Client().get("/download").streaming_content) == b"firstsecond"
