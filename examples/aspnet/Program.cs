@@ -32,7 +32,7 @@ app.MapControllers();
 app.MapHealthChecks("/readyz");
 
 // Instances that start together must not create the tables together.
-await app.Services.GetRequiredService<ILockProvider>().RunAsync("lock:order-api:schema", async (_, ct) =>
+await app.Services.GetRequiredService<ILockProvider>().RunAsync("lock:order-api:schema", async ct =>
 {
     await using var scope = app.Services.CreateAsyncScope();
     var database = scope.ServiceProvider.GetRequiredService<OrderDb>().Database;

@@ -19,7 +19,7 @@ import http_sale
 import stores
 from binding_helpers import assert_true_in_c
 from browser import chromium
-from cases import BUILD, DIES_WITH_PARENT, SOURCE, await_true
+from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION, await_true
 from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
 from redis_format import n_waiters
 from stores.base import Member, free_port
@@ -99,6 +99,38 @@ def test_declarations_match_the_headers(tmp_path):
 def test_missing_library_says_what_to_install():
     with pytest.raises(AssertionError, match="DllNotFoundException.*Install libpawl"):
         xunit(*scenario("ExcludeAndReenter"), PAWL_URL="memory://", PAWL_LIBRARY=NO_LIBRARY)
+
+
+@pytest.mark.slow
+def test_nested_calls_reenter_on_dotnet_11_with_and_without_runtime_async(tmp_path):
+    dotnet_sdk.run(
+        "restore", HERE / "runtime_async", "--artifacts-path", tmp_path, "--disable-build-servers"
+    )
+    packages = dotnet_sdk.NUGET_CACHE
+    [runtime] = packages.glob("microsoft.netcore.app.runtime.*/11.0.0/runtimes/*")
+    compiler = packages / "microsoft.net.compilers.toolset/5.12.0/tasks/netcore/bincore/csc.dll"
+    for part in ("lib/net11.0", "native"):
+        shutil.copytree(
+            runtime / part, tmp_path / "shared/Microsoft.NETCore.App/11.0.0", dirs_exist_ok=True
+        )
+    (tmp_path / "host/fxr/11.0.0").mkdir(parents=True)
+    shutil.copy(runtime / "native/libhostfxr.so", tmp_path / "host/fxr/11.0.0")
+    for file in (dotnet_sdk.find(), TESTS.parent / "Pawl.dll", TESTS.parent / "libpawl.so"):
+        shutil.copy(file, tmp_path)
+    framework = {"name": "Microsoft.NETCore.App", "version": "11.0.0"}
+    (tmp_path / "app.runtimeconfig.json").write_text(
+        json.dumps({"runtimeOptions": {"framework": framework}})
+    )
+    references = ["Pawl.dll", *packages.glob("microsoft.netcore.app.ref/11.0.0/ref/*/*.dll")]
+
+    def run(*arguments):
+        command = [tmp_path / "dotnet", "exec", "--roll-forward", "Major", *arguments]
+        return subprocess.check_output(command, cwd=tmp_path, env=dotnet_sdk.ENVIRONMENT, text=True)
+
+    for feature, method_kind in (("off", "IL"), ("on", "Async")):
+        options = [f"-features:runtime-async={feature}", *(f"-r:{file}" for file in references)]
+        run(compiler, "-out:app.dll", *options, HERE / "runtime_async/Program.cs")
+        assert run("app.dll").strip() == method_kind
 
 
 def test_four_languages_lose_no_update(redis, tmp_path):
@@ -372,6 +404,9 @@ def test_new_project_runs_the_documented_console_example(redis, feed, tmp_path):
 @pytest.mark.xdist_group("nuget")
 def test_new_project_runs_the_documented_controller(redis, feed, tmp_path):
     program = documented("app.MapControllers()", "docs/bindings/dotnet.md")
+    program = "using Pawl.AspNetCore;\n" + program.replace(
+        "var app =", documented("OnRejected") + "var app ="
+    )
     app = dotnet_sdk.Application(tmp_path, feed, program, ["Pawl.AspNetCore"])
     for name in ("OrderController", "OrderLockAttribute", "LockExceptionFilter"):
         (tmp_path / f"{name}.cs").write_text(documented(f"class {name}"), "utf-8")
@@ -381,7 +416,8 @@ def test_new_project_runs_the_documented_controller(redis, feed, tmp_path):
         status, token = reply(curl(*order))
         assert status == 200 and int(token) > 0
         redis("SET", "lock:order:1", "another holder")
-        assert reply(curl(*order))[0] == 409
+        status, body = reply(curl(*order))
+        assert status == json.loads(body)["code"] == 409
 
 
 @pytest.fixture(scope="module")
@@ -456,7 +492,7 @@ def test_documented_sale_commits_before_it_replies(shops, locks, path):
 
 
 AOT_ENDPOINT = """
-app.MapPost("/carts", (Cart cart, HttpContext http) => http.GetLock().Name)
+app.MapPost("/carts", (Cart cart, HttpContext http) => http.GetLock("lock:7:li:s1:an").Name)
     .WithLock("lock:{cart.Id}:{cart.Customer.Name}:{@header:Shop}:{cart.Guests.Name}");
 app.Run();
 record Customer(string Name);
@@ -496,6 +532,7 @@ def test_package_has_a_readme_that_works_alone_and_no_path_of_the_builder(feed):
     [package] = feed.glob("Pawl.AspNetCore.*.nupkg")
     with zipfile.ZipFile(package) as files:
         readme = files.read("README.md").decode()
+        assert f'id="Pawl" version="[{VERSION}]"' in files.read("Pawl.AspNetCore.nuspec").decode()
         assert str(SOURCE).encode() not in files.read("lib/net8.0/Pawl.AspNetCore.dll")
     assert not re.search(r"\]\((?!https:)", readme), "a relative link leads nowhere in a feed"
     for code in re.findall(r"```csharp\n(.*?)```", readme, re.S):
@@ -547,7 +584,6 @@ def frameworks_app(feed, tmp_path_factory):
     shutil.copytree(HERE / "dotnet_frameworks", folder, dirs_exist_ok=True)
     (folder / "Cart.cs").write_text("namespace Shop;\n" + documented("class CartService"))
     program = (folder / "Program.cs").read_text()
-    program = program.replace("// LOGGING", documented("UseSerilogRequestLogging"))
     return dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"]).publish()
 
 

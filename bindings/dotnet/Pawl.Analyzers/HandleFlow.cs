@@ -88,7 +88,6 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
     private static bool PassesOn(IOperation parent, IOperation value) => parent switch
     {
         IAwaitOperation or IConversionOperation or ICoalesceOperation or IConditionalOperation => true,
-        IPropertyReferenceOperation property => property.Property.Name == "Result",
         IArgumentOperation { Parent: IInvocationOperation call } => call.TargetMethod.Name == "ConfigureAwait",
         // Not AsTask(): the handle of that task does not lend its lock.
         IInvocationOperation call => call.TargetMethod.Name is "ConfigureAwait" or "GetAwaiter" or "GetResult"

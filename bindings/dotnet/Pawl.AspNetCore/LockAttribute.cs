@@ -11,7 +11,7 @@ namespace Pawl.AspNetCore;
 /// <see cref="CancellationToken"/> is canceled if the lock is lost or reaches its maximum hold time, 180 s by default.
 /// <c>HttpContext.GetLock()</c> returns the handle. <see cref="LockProblemTypes"/> lists the error replies.
 /// An action can have several locks. Those that reject a repeat are acquired first, and the others in the order of their
-/// templates. <c>GetLock()</c> returns the last.
+/// templates. <c>GetLock(name)</c> selects one.
 /// </remarks>
 [AttributeUsage(AttributeTargets.Method, AllowMultiple = true)]
 public class LockAttribute : Attribute, IActionModelConvention
@@ -21,7 +21,7 @@ public class LockAttribute : Attribute, IActionModelConvention
     /// One name, or several that are acquired together. <c>{id}</c> or <c>{request.OrderId}</c> inserts an argument or
     /// its property, and <c>{day:yyyy-MM-dd}</c> formats it. <c>{@user}</c>, <c>{@claim:TYPE}</c>,
     /// <c>{@header:NAME}</c> and <c>{@route:NAME}</c> insert values of the request. <c>{{</c> and <c>}}</c> insert a brace.
-    /// A collection, as in <c>{ids}</c> or <c>{cart.Lines.Sku}</c>, gives one lock for each of its 1 to 256 values.
+    /// A collection, as in <c>{ids}</c> or <c>{cart.Lines.Sku}</c>, gives one lock for each of its values: 1 to 256 in all.
     /// A type without a stable text, such as a record, stops the host. If a filter changes a value, the request fails.
     /// </param>
     public LockAttribute(params string[] names) => Names = names ?? throw new ArgumentNullException(nameof(names));

@@ -3,22 +3,24 @@ using System.Text.Json;
 using System.Text.Json.Serialization;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc;
+using Microsoft.AspNetCore.Mvc.Infrastructure;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Options;
 using JsonOptions = Microsoft.AspNetCore.Http.Json.JsonOptions;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The HTTP reply for one of pawl's exceptions. Immutable.</summary>
+/// <summary>The HTTP reply for a refused request, or for one of pawl's exceptions. Immutable.</summary>
 /// <remarks>
 /// pawl sends it for an exception that the application does not handle. An exception filter or handler that handles
 /// all exceptions calls <see cref="From"/>, and uses the problem as its result or reads its properties.
 /// </remarks>
-public sealed class LockProblem : IResult, IActionResult
+public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeActionResult
 {
     private static readonly TimeSpan BusyRetryAfter = TimeSpan.FromSeconds(1), OutageRetryAfter = TimeSpan.FromSeconds(5);
 
     private readonly PawlException error;
+    private bool isRefusal, isInHook;
 
     private LockProblem(PawlException error, int status, string type, string title, string detail) =>
         (this.error, Status, Type, Title, Detail) = (error, status, type, title, detail);
@@ -37,6 +39,10 @@ public sealed class LockProblem : IResult, IActionResult
 
     /// <summary>The value of the header <c>Retry-After</c>. Null if repeating the request is useless or unsafe.</summary>
     public TimeSpan? RetryAfter { get; private init; }
+
+    int? IStatusCodeHttpResult.StatusCode => Status;
+
+    int? IStatusCodeActionResult.StatusCode => Status;
 
     /// <summary>Gets the reply for an exception.</summary>
     /// <returns>Null if the exception is not pawl's, or is a <see cref="LockUsageException"/> of the application.</returns>
@@ -60,26 +66,46 @@ public sealed class LockProblem : IResult, IActionResult
         _ => null,
     };
 
-    /// <summary>Replaces the response, with all of its headers, by problem details. Logs the cause of a 503.</summary>
-    /// <remarks>It applies <c>CustomizeProblemDetails</c>. If the response has already started, it is cut off.</remarks>
-    public async Task ExecuteAsync(HttpContext httpContext)
+    /// <summary>Sends problem details, or calls <see cref="LockReplyOptions.OnRejected"/>. Logs the cause of a 503.</summary>
+    /// <remarks>The reply for an exception drops all earlier headers. If the response has already started, it is cut off.</remarks>
+    public Task ExecuteAsync(HttpContext httpContext)
     {
         ArgumentNullException.ThrowIfNull(httpContext);
+        if (isInHook)
+            return WriteDetailsAsync(httpContext);
         var (response, services) = (httpContext.Response, httpContext.RequestServices);
         var locks = httpContext.Features.Get<RequestUnitOfWork>();
         locks?.TakeLoss(error); // this reply reports it
         if (response.HasStarted)
         {
             (locks ?? throw error).LateFailure ??= error;
-            return;
+            return Task.CompletedTask;
         }
-        if (Status == StatusCodes.Status503ServiceUnavailable)
-            RequestLog.For(services).RequestFailed(error, error.LockName);
-        response.Clear();
+        if (Status == StatusCodes.Status503ServiceUnavailable || error is LockBusyException { IsHeldByCaller: true })
+            services.GetService<FailureLog>()?.Write(Status, error);
+        if (!isRefusal) // the failed work may have set a cookie or a location
+            response.Clear();
+        response.ContentType = null;
         response.StatusCode = Status;
         if (RetryAfter is { } delay)
             response.Headers.RetryAfter = Math.Ceiling(delay.TotalSeconds).ToString(CultureInfo.InvariantCulture);
 
+        return services.GetRequiredService<IOptions<LockReplyOptions>>().Value.OnRejected is { } hook
+            ? hook(httpContext, new(error, Status, Type, Title, Detail) { RetryAfter = RetryAfter, isInHook = true })
+            : WriteDetailsAsync(httpContext);
+    }
+
+    /// <summary>The result of an endpoint that did not run.</summary>
+    internal static LockProblem Refusal(PawlException reason)
+    {
+        var problem = From(reason)!;
+        problem.isRefusal = true;
+        return problem;
+    }
+
+    private async Task WriteDetailsAsync(HttpContext httpContext)
+    {
+        var (response, services) = (httpContext.Response, httpContext.RequestServices);
         var context = new ProblemDetailsContext
         {
             HttpContext = httpContext,

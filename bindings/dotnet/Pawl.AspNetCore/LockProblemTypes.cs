@@ -1,7 +1,7 @@
 namespace Pawl.AspNetCore;
 
 /// <summary>The <c>type</c> of each <see cref="LockProblem"/>.</summary>
-/// <remarks>To change a reply, call <c>AddProblemDetails</c> and set <c>CustomizeProblemDetails</c>.</remarks>
+/// <remarks>To change a reply, set <see cref="LockReplyOptions.OnRejected"/>.</remarks>
 public static class LockProblemTypes
 {
     /// <summary>400: a value in the lock name is null or empty, or makes the name invalid.</summary>

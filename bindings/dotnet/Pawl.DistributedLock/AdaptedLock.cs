@@ -34,7 +34,7 @@ internal sealed class AdaptedLock(ILockProvider locks, string name, LockRequest 
         _ => timeout > LongestFiniteWait ? Timeout.InfiniteTimeSpan : timeout,
     };
 
-    private static async ValueTask<IDistributedSynchronizationHandle?> WrapAsync(ValueTask<ILockHandle?> acquire) =>
+    private static async ValueTask<IDistributedSynchronizationHandle?> WrapAsync(PendingLock<ILockHandle?> acquire) =>
         Wrap(await acquire.ConfigureAwait(false));
 
     private async ValueTask<IDistributedSynchronizationHandle> RequireAsync(

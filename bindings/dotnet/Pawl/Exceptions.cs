@@ -16,6 +16,9 @@ public sealed class LockBusyException(string message, Exception? innerException 
 {
     /// <summary>The minimum hold time of the endpoint that was refused, if it has one.</summary>
     internal TimeSpan? MinHold { get; set; }
+
+    /// <summary>The caller waited for its own request or job. That is a mistake in the application, so it is logged.</summary>
+    internal bool IsHeldByCaller { get; init; }
 }
 
 /// <summary>The work must stop: the lock is no longer held, or its maximum hold time is reached.</summary>

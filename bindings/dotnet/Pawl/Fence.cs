@@ -45,7 +45,7 @@ public sealed class Fence
     public Fence(ILockHandle handle, string? resource = null)
     {
         ArgumentNullException.ThrowIfNull(handle);
-        var request = (handle as LockHandle)?.Request;
+        var request = LockHandle.Of(handle)?.Request;
         if (request is { Mode: not LockMode.Exclusive })
         {
             throw new ArgumentException(

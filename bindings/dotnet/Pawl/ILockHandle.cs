@@ -1,5 +1,3 @@
-using System.Data.Common;
-
 namespace Pawl;
 
 /// <summary>One hold on a lock. Thread-safe. Dispose it to release the hold.</summary>
@@ -59,29 +57,4 @@ public interface ILockHandle : IDisposable, IAsyncDisposable
     /// <exception cref="LockUsageException">The store cannot extend a lease, or the lock has several names.</exception>
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
     Task ExtendAsync(TimeSpan lease);
-
-    /// <summary>
-    /// Makes a transaction check a lock that is stored in the same PostgreSQL database. If the check passes, the lock
-    /// passes to nobody else until the transaction ends, even if this process is paused.
-    /// </summary>
-    /// <remarks>
-    /// Call it at any point before the commit, and again after a rollback to an earlier savepoint. It covers every name
-    /// of the lock. Other errors of the database, such as SQLSTATE 40001, pass through as <see cref="DbException"/>.
-    /// With another store or database, use <see cref="Fence"/>.
-    /// </remarks>
-    /// <exception cref="LockLostException">The work must stop. Roll back.</exception>
-    /// <exception cref="LockUsageException">There is no open transaction, or its database is not the lock's store.</exception>
-    /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
-    Task AssertHeldAsync(DbTransaction transaction, CancellationToken cancellationToken = default);
-
-    /// <summary>The same check on a connection that takes part in the current <c>TransactionScope</c>.</summary>
-    /// <remarks>A closed connection is opened, which enlists it, and is closed again.</remarks>
-    /// <inheritdoc cref="AssertHeldAsync(DbTransaction, CancellationToken)" path="/exception"/>
-    Task AssertHeldAsync(DbConnection connection, CancellationToken cancellationToken = default);
-
-    /// <inheritdoc cref="AssertHeldAsync(DbTransaction, CancellationToken)"/>
-    void AssertHeld(DbTransaction transaction);
-
-    /// <inheritdoc cref="AssertHeldAsync(DbConnection, CancellationToken)"/>
-    void AssertHeld(DbConnection connection);
 }

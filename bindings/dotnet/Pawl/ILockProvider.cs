@@ -10,7 +10,8 @@ public interface ILockProvider
     /// <summary>Waits for a lock without blocking a thread.</summary>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>
     /// <param name="timeout">
-    /// Zero to 7 days, or <see cref="Timeout.InfiniteTimeSpan"/>. Null selects <see cref="PawlOptions.WaitTimeout"/>.
+    /// Zero to 7 days, or <see cref="Timeout.InfiniteTimeSpan"/>. Null selects <see cref="PawlOptions.WaitTimeout"/>,
+    /// or zero if the request has a <see cref="LockRequest.MinHold"/>.
     /// </param>
     /// <param name="cancellationToken">Ends the wait. It has no effect after the grant.</param>
     /// <returns>The held lock. It is renewed until you dispose it, or until its maximum hold time.</returns>
@@ -20,7 +21,7 @@ public interface ILockProvider
     /// <exception cref="LockUsageException">The request is invalid, or the store does not support it.</exception>
     /// <exception cref="OperationCanceledException">The wait was canceled.</exception>
     /// <exception cref="ObjectDisposedException">The provider was disposed.</exception>
-    ValueTask<ILockHandle> AcquireAsync(
+    PendingLock<ILockHandle> AcquireAsync(
         LockRequest request, TimeSpan? timeout = null, CancellationToken cancellationToken = default);
 
     /// <summary>Acquires a lock if it is free, or becomes free within the timeout.</summary>
@@ -33,7 +34,7 @@ public interface ILockProvider
     /// <exception cref="LockUsageException">The request is invalid, or the store does not support it.</exception>
     /// <exception cref="OperationCanceledException">The wait was canceled.</exception>
     /// <exception cref="ObjectDisposedException">The provider was disposed.</exception>
-    ValueTask<ILockHandle?> TryAcquireAsync(
+    PendingLock<ILockHandle?> TryAcquireAsync(
         LockRequest request, TimeSpan timeout = default, CancellationToken cancellationToken = default);
 
     /// <summary>The blocking form of <see cref="AcquireAsync"/>. It needs no thread pool thread.</summary>

@@ -15,7 +15,8 @@ public interface IScopedLocks
     /// <summary>Acquires a lock, runs the work, and holds the lock until the scope ends, even if the work fails.</summary>
     /// <remarks>
     /// A name that the scope already holds is not acquired again, and keeps its first options. Parallel calls in one
-    /// scope run their work one at a time if they share a lock. Nested calls do not wait.
+    /// scope run their work one at a time if they share a lock. Nested calls do not wait. Any other scope waits until
+    /// this one has ended. In a request, the lock also lasts until the request ends, unless it sets <c>Reentrant = false</c>.
     /// </remarks>
     /// <param name="request">
     /// A lock name, or a <see cref="LockRequest"/> with options or several names. Duplicates count once.
@@ -25,15 +26,12 @@ public interface IScopedLocks
     /// <paramref name="cancellationToken"/>. Work that ignores the token keeps the lock only until the maximum hold
     /// time and <see cref="PawlOptions.Grace"/> have passed.
     /// </param>
-    /// <param name="timeout">
-    /// How long to wait for the lock. Null selects <see cref="PawlOptions.WaitTimeout"/>. To reject repeats with
-    /// <see cref="LockRequest.MinHold"/>, pass zero: a repeat that waits out the minimum hold runs after all.
-    /// </param>
+    /// <param name="timeout">How long to wait for the lock, as in <see cref="ILockProvider.AcquireAsync"/>.</param>
     /// <param name="cancellationToken">Cancels the wait and the work.</param>
     /// <exception cref="LockLostException">The lock is lost. This replaces the work's result or exception.</exception>
     /// <exception cref="LockBusyException">Another owner or task held the lock for the whole timeout.</exception>
     /// <exception cref="LockStoreException">The store failed until the timeout.</exception>
-    /// <exception cref="LockUsageException">The request is invalid, or sets <c>Reentrant = false</c>.</exception>
+    /// <exception cref="LockUsageException">The request is invalid.</exception>
     /// <exception cref="InvalidOperationException">There is no scope, or it has ended.</exception>
     Task RunAndHoldAsync(LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default);
@@ -51,7 +49,28 @@ public interface IScopedLocks
         async Task StoreResultAsync(CancellationToken stop) => result = await work(stop).ConfigureAwait(false);
     }
 
-    /// <summary>Gets the handle that holds a name, for example for fencing. Do not dispose it.</summary>
+    /// <summary>The blocking form of <see cref="RunAndHoldAsync"/>. The work runs on the caller's thread.</summary>
+    /// <inheritdoc cref="RunAndHoldAsync"/>
+    void RunAndHold(LockRequest request, Action<CancellationToken> work, TimeSpan? timeout = null,
+        CancellationToken cancellationToken = default);
+
+    /// <inheritdoc cref="RunAndHold"/>
+    /// <remarks>It calls the overload without a result, so a mock needs only that one.</remarks>
+    /// <exception cref="ArgumentException">The work returns a task.</exception>
+    sealed T RunAndHold<T>(LockRequest request, Func<CancellationToken, T> work, TimeSpan? timeout = null,
+        CancellationToken cancellationToken = default)
+    {
+        ArgumentNullException.ThrowIfNull(work);
+        if (typeof(T).Namespace == typeof(Task).Namespace && !typeof(T).IsEnum)
+            throw new ArgumentException("The work returns a task, which RunAndHold would not await. Call RunAndHoldAsync.", nameof(work));
+        T result = default!;
+        RunAndHold(request, StoreResult, timeout, cancellationToken);
+        return result;
+
+        void StoreResult(CancellationToken stop) => result = work(stop);
+    }
+
+    /// <summary>Gets a held lock, with the fencing token of that name. Do not dispose it.</summary>
     /// <exception cref="InvalidOperationException">The scope does not hold the name, or there is no scope.</exception>
     ILockHandle GetLock(string name);
 

@@ -8,13 +8,9 @@ namespace Pawl;
 /// </remarks>
 public sealed record LockOwner
 {
-    private static readonly AsyncLocal<Scope?> CurrentScope = new();
     private readonly string text;
 
     internal LockOwner(string text) => this.text = text;
-
-    /// <summary>The owner of the enclosing <see cref="BeginScope"/>, or null.</summary>
-    public static LockOwner? Current => CurrentScope.Value?.Owner;
 
     /// <summary>Creates a unique owner. It does not load the native library.</summary>
     /// <param name="label">For operators: up to 96 UTF-8 bytes without control characters.</param>
@@ -42,32 +38,6 @@ public sealed record LockOwner
         return copy;
     }
 
-    /// <summary>Makes this the owner of the caller's acquires until the result is disposed.</summary>
-    /// <remarks>
-    /// The scope flows into child tasks, so <b>those tasks do not exclude each other</b>. A task that outlives the
-    /// scope no longer has the owner. Semaphores and a timeout of zero ignore the scope.
-    /// </remarks>
-    public IDisposable BeginScope() => new Scope(this);
-
     /// <summary>Returns 32 hex digits, then ':' and the label if there is one.</summary>
     public override string ToString() => text;
-
-    private sealed class Scope : IDisposable
-    {
-        private readonly Scope? outer = CurrentScope.Value;
-        public volatile LockOwner? Owner;
-
-        public Scope(LockOwner owner)
-        {
-            Owner = owner;
-            CurrentScope.Value = this;
-        }
-
-        public void Dispose()
-        {
-            Owner = null; // child tasks still refer to this scope
-            if (CurrentScope.Value == this)
-                CurrentScope.Value = outer;
-        }
-    }
 }

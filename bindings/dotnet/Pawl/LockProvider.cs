@@ -40,24 +40,24 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     internal bool IsDisposed => Volatile.Read(ref disposed) != 0;
 
     /// <inheritdoc/>
-    public ValueTask<ILockHandle> AcquireAsync(
+    public PendingLock<ILockHandle> AcquireAsync(
         LockRequest request, TimeSpan? timeout = null, CancellationToken cancellationToken = default) =>
-        Begin(request, timeout, throwIfBusy: true, blocking: false, cancellationToken).AsValueTask()!;
+        Begin(request, timeout, throwIfBusy: true, blocking: false, cancellationToken)!;
 
     /// <inheritdoc/>
-    public ValueTask<ILockHandle?> TryAcquireAsync(
+    public PendingLock<ILockHandle?> TryAcquireAsync(
         LockRequest request, TimeSpan timeout = default, CancellationToken cancellationToken = default) =>
-        Begin(request, timeout, throwIfBusy: false, blocking: false, cancellationToken).AsValueTask();
+        Begin(request, timeout, throwIfBusy: false, blocking: false, cancellationToken);
 
     /// <inheritdoc/>
     public ILockHandle Acquire(
         LockRequest request, TimeSpan? timeout = null, CancellationToken cancellationToken = default) =>
-        Begin(request, timeout, throwIfBusy: true, blocking: true, cancellationToken).GetResult(0)!;
+        Begin(request, timeout, throwIfBusy: true, blocking: true, cancellationToken).GetAwaiter().GetResult()!;
 
     /// <inheritdoc/>
     public ILockHandle? TryAcquire(
         LockRequest request, TimeSpan timeout = default, CancellationToken cancellationToken = default) =>
-        Begin(request, timeout, throwIfBusy: false, blocking: true, cancellationToken).GetResult(0);
+        Begin(request, timeout, throwIfBusy: false, blocking: true, cancellationToken).GetAwaiter().GetResult();
 
     /// <summary>Ends all waits, and cancels the <see cref="ILockHandle.LostToken"/> of every lock that is in use.</summary>
     /// <remarks>
@@ -86,18 +86,18 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             Client.Report(() => Logger.ReleasedBeforeCommit(request.ToString()));
     }
 
-    private PendingAcquire Begin(
+    private PendingLock<ILockHandle?> Begin(
         LockRequest request, TimeSpan? timeout, bool throwIfBusy, bool blocking, CancellationToken cancellationToken)
     {
         ArgumentNullException.ThrowIfNull(request);
         ObjectDisposedException.ThrowIf(IsDisposed, this);
         request.Validate();
-        timeout = DurationRange.Wait.Check(timeout, nameof(timeout));
-        return new(AcquireCoreAsync(request, timeout, throwIfBusy, blocking, cancellationToken));
+        timeout = DurationRange.Wait.Check(timeout, nameof(timeout)) ?? request.DefaultTimeout;
+        return new(AcquireCoreAsync(request, timeout, throwIfBusy, blocking, cancellationToken), joinsFlow: true);
     }
 
     // If blocking, this method never yields. The dispatch thread wakes it directly, without the thread pool.
-    private async Task<LockHandle?> AcquireCoreAsync(
+    private async Task<ILockHandle?> AcquireCoreAsync(
         LockRequest request, TimeSpan? timeout, bool throwIfBusy, bool blocking, CancellationToken cancellationToken)
     {
         var caller = Activity.Current;
@@ -111,16 +111,14 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         {
             cancellationToken.ThrowIfCancellationRequested();
             if (joinsFlow && request.Owner is null && timeout != TimeSpan.Zero)
-            {
                 entry = await WaitForTurnAsync(request, timeout, blocking, cancellationToken).ConfigureAwait(false);
-                if (entry.Parent is null && LockOwner.Current is { } scopeOwner)
-                    (entry, joinsFlow) = (entry with { Owner = scopeOwner }, false);
-            }
             if (!entry.TimedOut)
             {
                 var call = handle.Start(entry.Owner, entry.Timeout);
                 using var _ = cancellationToken.UnsafeRegister(static handle => ((LockHandle)handle!).Cancel(), handle);
-                result = blocking ? call.Result : await call.ConfigureAwait(false);
+                if (blocking)
+                    BlockingWait.Wait(call, Timeout.InfiniteTimeSpan);
+                result = await call.ConfigureAwait(false);
                 granted = handle.Accept(result, entry.Parent?.Handle, cancellationToken);
             }
         }
@@ -163,7 +161,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
                 && Turn.IsHeldByAnotherOwner(this, request, lender))
             {
                 throw new LockUsageException($"Lock '{request}' would wait for itself: the caller holds its names with "
-                    + "different owners. Acquire them together from the start, or inside one LockOwner.BeginScope().")
+                    + "different owners. Acquire them together from the start, or give all of them the same Owner.")
                 {
                     LockName = request.ToString(),
                 };
@@ -178,7 +176,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
                 timeout = TimeSpan.FromTicks(Math.Max(0, (limit - Stopwatch.GetElapsedTime(start)).Ticks));
 
             var holder = turn.Handle;
-            if (holder is { IsLost: false, OwnerUnlessDisposed: { } owner })
+            if (turn.IsOpenToCaller && holder is { IsLost: false, OwnerUnlessDisposed: { } owner })
                 return new(turn, owner, timeout);
             turn.Gate.Release();
             // A new grant would let the caller continue with what it read under the lost one.
@@ -192,6 +190,8 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     {
         var hasDetail = detail != "" && detail != Native.Text(Native.pawl_strerror(Native.EBUSY));
         var message = hasDetail ? $"Lock '{request}' is busy: {detail}." : $"Lock '{request}' is busy.";
+        if (request.Limit is null && Turn.IsHeldByAnotherUnit(this, request))
+            return UnitOfWork.CreateNotLentException(request);
         // A trace id would not identify the caller: all consumers of one request's messages share it.
         var own = Turn.Find(this, request) ?? caller?.GetCustomProperty(LastTurnProperty) as Turn;
         if (request is { Reentrant: true, Limit: null } && own?.Overlaps(this, request) == true)

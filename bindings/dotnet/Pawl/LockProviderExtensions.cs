@@ -15,7 +15,7 @@ public static class LockProviderExtensions
     /// <paramref name="cancellationToken"/>. Work that ignores the token keeps the lock only until the maximum hold
     /// time and <see cref="PawlOptions.Grace"/> have passed.
     /// </param>
-    /// <param name="timeout">How long to wait for the lock. Null selects <see cref="PawlOptions.WaitTimeout"/>.</param>
+    /// <param name="timeout">How long to wait for the lock, as in <see cref="ILockProvider.AcquireAsync"/>.</param>
     /// <param name="cancellationToken">Cancels the wait and the work.</param>
     /// <exception cref="LockLostException">
     /// The lock ended before the work did. This replaces the work's result or exception, and does not undo its effects.
@@ -32,25 +32,55 @@ public static class LockProviderExtensions
         return await RunAndReleaseAsync(handle, work, cancellationToken).ConfigureAwait(false);
     }
 
-    /// <inheritdoc cref="RunAsync{T}"/>
+    /// <inheritdoc cref="RunAsync{T}(ILockProvider, LockRequest, Func{ILockHandle, CancellationToken, Task{T}}, TimeSpan?, CancellationToken)"/>
+    public static Task<T> RunAsync<T>(this ILockProvider locks, LockRequest request,
+        Func<CancellationToken, Task<T>> work, TimeSpan? timeout = null,
+        CancellationToken cancellationToken = default) =>
+        locks.RunAsync(request, IgnoringHandle(work), timeout, cancellationToken);
+
+    /// <inheritdoc cref="RunAsync{T}(ILockProvider, LockRequest, Func{ILockHandle, CancellationToken, Task{T}}, TimeSpan?, CancellationToken)"/>
     public static Task RunAsync(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default) =>
         locks.RunAsync(request, ReturningTrue(work), timeout, cancellationToken);
 
+    /// <inheritdoc cref="RunAsync{T}(ILockProvider, LockRequest, Func{ILockHandle, CancellationToken, Task{T}}, TimeSpan?, CancellationToken)"/>
+    public static Task RunAsync(this ILockProvider locks, LockRequest request,
+        Func<CancellationToken, Task> work, TimeSpan? timeout = null,
+        CancellationToken cancellationToken = default) =>
+        locks.RunAsync(request, IgnoringHandle(work), timeout, cancellationToken);
+
     /// <summary>Runs the work under a lock, unless the lock is busy. Without a timeout it tries once.</summary>
-    /// <remarks>The work is canceled as in <see cref="RunAsync{T}"/>.</remarks>
-    /// <returns>False if the lock was busy, so that the work did not run.</returns>
+    /// <remarks>The work is canceled as in <c>RunAsync</c>.</remarks>
+    /// <returns>Whether the work ran, and its result if it has one. It does not run if the lock is busy.</returns>
     /// <exception cref="LockLostException">The lock ended before the work did.</exception>
     /// <exception cref="LockStoreException">The store failed until the timeout.</exception>
-    public static async Task<bool> TryRunAsync(this ILockProvider locks, LockRequest request,
-        Func<ILockHandle, CancellationToken, Task> work, TimeSpan timeout = default,
+    public static async Task<(bool Ran, T? Result)> TryRunAsync<T>(this ILockProvider locks, LockRequest request,
+        Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan timeout = default,
         CancellationToken cancellationToken = default)
     {
-        var run = ReturningTrue(work);
+        ArgumentNullException.ThrowIfNull(work);
         var handle = await locks.TryAcquireAsync(request, timeout, cancellationToken);
-        return handle is not null && await RunAndReleaseAsync(handle, run, cancellationToken).ConfigureAwait(false);
+        return handle is null ? default : (true, await RunAndReleaseAsync(handle, work, cancellationToken).ConfigureAwait(false));
     }
+
+    /// <inheritdoc cref="TryRunAsync{T}(ILockProvider, LockRequest, Func{ILockHandle, CancellationToken, Task{T}}, TimeSpan, CancellationToken)"/>
+    public static Task<(bool Ran, T? Result)> TryRunAsync<T>(this ILockProvider locks, LockRequest request,
+        Func<CancellationToken, Task<T>> work, TimeSpan timeout = default,
+        CancellationToken cancellationToken = default) =>
+        locks.TryRunAsync(request, IgnoringHandle(work), timeout, cancellationToken);
+
+    /// <inheritdoc cref="TryRunAsync{T}(ILockProvider, LockRequest, Func{ILockHandle, CancellationToken, Task{T}}, TimeSpan, CancellationToken)"/>
+    public static async Task<bool> TryRunAsync(this ILockProvider locks, LockRequest request,
+        Func<ILockHandle, CancellationToken, Task> work, TimeSpan timeout = default,
+        CancellationToken cancellationToken = default) =>
+        (await locks.TryRunAsync(request, ReturningTrue(work), timeout, cancellationToken).ConfigureAwait(false)).Ran;
+
+    /// <inheritdoc cref="TryRunAsync{T}(ILockProvider, LockRequest, Func{ILockHandle, CancellationToken, Task{T}}, TimeSpan, CancellationToken)"/>
+    public static Task<bool> TryRunAsync(this ILockProvider locks, LockRequest request,
+        Func<CancellationToken, Task> work, TimeSpan timeout = default,
+        CancellationToken cancellationToken = default) =>
+        locks.TryRunAsync(request, IgnoringHandle(work), timeout, cancellationToken);
 
     private static async Task<T> RunAndReleaseAsync<T>(
         ILockHandle handle, Func<ILockHandle, CancellationToken, Task<T>> work, CancellationToken cancellationToken)
@@ -85,5 +115,11 @@ public static class LockProviderExtensions
             await work(handle, stop).ConfigureAwait(false);
             return true;
         };
+    }
+
+    private static Func<ILockHandle, CancellationToken, TTask> IgnoringHandle<TTask>(Func<CancellationToken, TTask> work)
+    {
+        ArgumentNullException.ThrowIfNull(work);
+        return (_, stop) => work(stop);
     }
 }

@@ -39,6 +39,7 @@ public sealed class LockRequest
     public TimeSpan? MaxHold { get; init => field = DurationRange.MaxHold.Check(value); }
 
     /// <summary>The lock stays taken for this long after the grant, even if it is released: up to 30 days.</summary>
+    /// <remarks>The default timeout becomes zero, because a repeat that waited out the minimum hold would run after all.</remarks>
     public TimeSpan? MinHold { get; init => field = DurationRange.MinHold.Check(value); }
 
     /// <summary>False disables the watchdog, so that the lock ends with its lease.</summary>
@@ -46,6 +47,8 @@ public sealed class LockRequest
 
     /// <summary>
     /// False waits even for the caller's own lock, and makes nested calls and child tasks wait for this one.
+    /// With <see cref="IScopedLocks"/>, false means "this scope only": the lock ends with its dependency-injection
+    /// scope, even inside a request.
     /// </summary>
     public bool Reentrant { get; init; } = true;
 
@@ -59,6 +62,9 @@ public sealed class LockRequest
     public string? Label { get; init; }
 
     internal string[] NameArray { get; private set; }
+
+    /// <summary>Null leaves the timeout to the provider.</summary>
+    internal TimeSpan? DefaultTimeout => MinHold > TimeSpan.Zero ? TimeSpan.Zero : null;
 
     internal LockMode Mode => Limit is not null ? LockMode.Semaphore : Shared ? LockMode.Shared : LockMode.Exclusive;
 

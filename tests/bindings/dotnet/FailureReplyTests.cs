@@ -1,3 +1,5 @@
+using System.Collections.Concurrent;
+using System.Diagnostics;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Diagnostics;
 using Microsoft.AspNetCore.Http;
@@ -74,7 +76,52 @@ public sealed class FailureReplyTests
             Assert.False(response.Headers.Contains("Location") || response.Headers.Contains("Set-Cookie"));
             Assert.Equal([type, type], seen.Select(error => LockProblem.From(error)?.Type));
         }
-        Assert.Equal((409, LockProblemTypes.Busy), await app.PostAsync($"{style}/order/busy"));
+    }
+
+    [Theory, MemberData(nameof(Hosts))]
+    public async Task ARefusalIsAResultThatKeepsTheHeadersAndLogsNothing(string style, string host)
+    {
+        await using var app = await StartAsync(host);
+        await using var busy = await app.Locks.AcquireAsync("order:busy");
+        var seen = new ConcurrentQueue<Exception?>();
+        app.Work.ExceptionFilter = _ => new StatusCodeResult(500);
+        app.Work.Middleware = async (http, next) =>
+        {
+            http.Response.Headers.XFrameOptions = "DENY";
+            seen.Enqueue(await Record.ExceptionAsync(next));
+        };
+        var response = await app.Client.PostAsync($"{style}/order/busy", null);
+        Assert.Equal((409, LockProblemTypes.Busy), await WebApp.ReadAsync(response));
+        Assert.True(response.Headers.Contains("X-Frame-Options"));
+        Assert.Equal((400, LockProblemTypes.InvalidName), await app.PostAsync($"{style}/cart", new Cart(null)));
+        await app.Host.StopAsync();
+        Assert.Equal([null, null], seen);
+        Assert.DoesNotContain(app.Log.Entries, entry => entry.Error is not null);
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task OneHookFormatsRefusalsAndFailures(string style)
+    {
+        await using var app = await WebApp.StartAsync(services => services
+            .AddPawl(NewMemoryUrl(), options => options.WaitTimeout = Short)
+            .Configure<LockReplyOptions>(options => options.OnRejected = (http, problem) =>
+                problem.Status == 400 ? problem.ExecuteAsync(http) : http.Response.WriteAsJsonAsync(new[] { problem.Status })));
+        await using var busy = await app.Locks.AcquireAsync("order:busy");
+        app.Work.Run = (http, _) => app.LoseAsync(http);
+        Assert.Equal((409, "[409]"), await app.PostAsync($"{style}/order/busy"));
+        Assert.Equal((503, "[503]"), await app.PostAsync($"{style}/order/1"));
+        Assert.Equal((400, LockProblemTypes.InvalidName), await app.PostAsync($"{style}/cart", new Cart(null)));
+    }
+
+    [Fact]
+    public async Task AnOutageIsARefusalAndLogsOneStackTracePerSecond()
+    {
+        await using var app = await WebApp.StartAsync("redis://127.0.0.1:1", Short);
+        app.Work.ExceptionFilter = _ => new StatusCodeResult(500);
+        var clock = Stopwatch.StartNew();
+        var replies = await Task.WhenAll(Enumerable.Range(0, 100).Select(i => app.PostAsync($"/mvc/order/{i}")));
+        Assert.All(replies, reply => Assert.Equal((503, LockProblemTypes.Unavailable), reply));
+        Assert.InRange(app.Log.Entries.Count(entry => entry.Error is not null), 1, 1 + clock.Elapsed.TotalSeconds);
     }
 
     [Theory]

@@ -1,4 +1,3 @@
-using System.Data.Common;
 using Microsoft.Extensions.DependencyInjection;
 using Pawl.AspNetCore;
 
@@ -10,7 +9,6 @@ public sealed class MockTests
     {
         var fake = new FakeLocks();
         await using var app = await WebApp.StartAsync(services => services.AddPawl(url: null).AddSingleton<ILockProvider>(fake));
-        using var scope = LockOwner.Create("test").BeginScope();
         app.Work.Run = (http, _) => Task.Run(() => Assert.Equal(42, http.GetLock().FencingToken));
         Assert.Equal((200, "done"), await app.PostAsync("/mvc/order/1"));
         Assert.Equal((409, LockProblemTypes.Busy), await app.PostAsync("/minimal/order/busy"));
@@ -52,18 +50,14 @@ public sealed class MockTests
         public ILockHandle Acquire(LockRequest request, TimeSpan? timeout, CancellationToken ct) =>
             TryAcquire(request, default, ct) ?? throw new LockBusyException("busy");
 
-        public ValueTask<ILockHandle?> TryAcquireAsync(LockRequest request, TimeSpan timeout, CancellationToken ct) =>
+        public PendingLock<ILockHandle?> TryAcquireAsync(LockRequest request, TimeSpan timeout, CancellationToken ct) =>
             new(TryAcquire(request, timeout, ct));
 
-        public ValueTask<ILockHandle> AcquireAsync(LockRequest request, TimeSpan? timeout, CancellationToken ct) =>
-            new(Acquire(request, timeout, ct));
+        public PendingLock<ILockHandle> AcquireAsync(LockRequest request, TimeSpan? timeout, CancellationToken ct) =>
+            Task.FromResult(Acquire(request, timeout, ct));
 
         public long GetFencingToken(string name) => FencingToken;
         public Task ExtendAsync(TimeSpan lease) => Task.CompletedTask;
-        public Task AssertHeldAsync(DbTransaction transaction, CancellationToken ct) => Task.CompletedTask;
-        public Task AssertHeldAsync(DbConnection connection, CancellationToken ct) => Task.CompletedTask;
-        public void AssertHeld(DbTransaction transaction) { }
-        public void AssertHeld(DbConnection connection) { }
         public void ThrowIfLost() { }
         public void Dispose() { }
         public ValueTask DisposeAsync() => default;

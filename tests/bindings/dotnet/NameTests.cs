@@ -70,6 +70,36 @@ public sealed class NameTests
     }
 
     [Fact]
+    public async Task AnEmptyCollectionIsAnErrorOnlyIfNoNameRemains()
+    {
+        await using var app = await StartAsync(host => host.MapPost("/", ListAsync).WithLock("id:{v.Ids}", "price:{v.Lines.Price}"));
+        Assert.Equal((200, "id:1"), await app.PostAsync("/", new { ids = new[] { 1 }, lines = Array.Empty<Line>() }));
+        Assert.Equal((200, "id:1"), await app.PostAsync("/", new { ids = new[] { 1 } }));
+        Assert.Equal((400, LockProblemTypes.InvalidName), await app.PostAsync("/", new { ids = Array.Empty<int>() }));
+    }
+
+    [Theory, InlineData("/together"), InlineData("/apart")]
+    public async Task GetLockDoesNotGuessAmongSeveralNames(string path)
+    {
+        static async Task CheckAsync(HttpContext http, ILockAdmin admin)
+        {
+            Assert.Contains("GetLock(name)", Assert.Throws<InvalidOperationException>(http.GetLock).Message);
+            Assert.Throws<InvalidOperationException>(() => http.GetLock("c"));
+            foreach (var name in new[] { "a", "b" })
+            {
+                var token = (await admin.InspectAsync(name))!.Holders[0].FencingToken;
+                Assert.All([http.GetLock(name), http.Locks.GetLock(name)], held => Assert.Equal((name, token), (held.Name, held.FencingToken)));
+            }
+        }
+        await using var app = await StartAsync(host =>
+        {
+            host.MapPost("together", CheckAsync).WithLock("a", "b");
+            host.MapPost("apart", CheckAsync).WithLock("a").WithLock("b");
+        });
+        Assert.Equal((200, ""), await app.PostAsync(path));
+    }
+
+    [Fact]
     public async Task ADefaultValueGivesTheSameLockAsAnExplicitOne()
     {
         await using var app = await StartAsync();
@@ -201,7 +231,7 @@ public class NamesController(Work work) : ControllerBase
     public Task<string> Plain(string sku) => work.RunAsync(HttpContext, default);
 
     [HttpPost("two"), Lock("a:stock"), Lock("b:click", MinHoldSeconds = 600)]
-    public string Two() => HttpContext.GetLock().Name;
+    public string Two() => HttpContext.GetLock("a:stock").Name;
 
     [HttpPost("two-tries"), Lock("a:stock", TimeoutSeconds = 0.01), Lock("b:click", MinHoldSeconds = 600)]
     public void TwoTries() { }

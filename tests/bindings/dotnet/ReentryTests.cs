@@ -68,7 +68,6 @@ public sealed class ReentryTests : IDisposable
     public async Task EachSemaphoreAcquireTakesAPermit()
     {
         LockRequest permit = new("k") { Limit = 3 };
-        using var scope = LockOwner.Create().BeginScope();
         await using var outer = await locks.AcquireAsync(permit);
         await Twenty(() => PassUnder(permit, Eventually(() => section.Peak >= 2)));
         Assert.Equal(2, section.Peak);
@@ -152,17 +151,17 @@ public sealed class ReentryTests : IDisposable
     }
 
     [Fact]
-    public async Task NamesOfSeparateHoldsCanBeReenteredTogetherOnlyInAnOwnerScope()
+    public async Task NamesOfSeparateHoldsCanBeReenteredTogetherOnlyWithOneOwner()
     {
         await using (await locks.AcquireAsync("a"))
         await using (await locks.AcquireAsync("b"))
         {
-            Assert.Contains("BeginScope", (await Fails<LockUsageException>(() => locks.AcquireAsync(new("a", "b")))).Message);
+            Assert.Contains("same Owner", (await Fails<LockUsageException>(() => locks.AcquireAsync(new("a", "b")))).Message);
             Assert.True(await locks.CanEnter(new("b", "c"), Long));
         }
-        using (LockOwner.Create().BeginScope())
-        await using (await locks.AcquireAsync("a"))
-        await using (await locks.AcquireAsync("b"))
+        var owner = LockOwner.Create("job-42");
+        await using (await locks.AcquireAsync(new("a") { Owner = owner }))
+        await using (await locks.AcquireAsync(new("b") { Owner = owner }))
             Assert.True(await locks.CanEnter(new("a", "b"), Long));
     }
 
@@ -257,15 +256,6 @@ public sealed class ReentryTests : IDisposable
                 Assert.Equal("Lock 'k' is busy.", (await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short))).Message);
             Assert.True(await locks.CanEnter(new("k") { Owner = LockOwner.Parse(held.Owner.ToString()) }));
         }
-
-        var scope = LockOwner.Create("job-42").BeginScope();
-        await using ILockHandle first = await Helper(), second = await Helper();
-        Assert.EndsWith(":job-42", second.Owner.ToString());
-        var ended = new TaskCompletionSource();
-        var outlivesScope = ended.Task.ContinueWith(_ => locks.CanEnter("k", Short)).Unwrap();
-        scope.Dispose();
-        ended.SetResult();
-        Assert.False(await outlivesScope);
     }
 
     [Fact]

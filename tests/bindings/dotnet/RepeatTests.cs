@@ -149,7 +149,8 @@ public sealed class RepeatTests
         {
             var early = http.RequestAborted;
             await next();
-            committed.SetResult(worked && !early.IsCancellationRequested && !http.RequestAborted.IsCancellationRequested);
+            if (http.Response.StatusCode != 409)
+                committed.SetResult(worked && !early.IsCancellationRequested && !http.RequestAborted.IsCancellationRequested);
         };
         _ = app.PostAsync($"{style}/once/1", ct: firstClick.Token);
         Assert.True(await committed.Task.WaitAsync(Long));

@@ -213,7 +213,7 @@ public sealed class RequestScopeTests
         var seen = new List<Exception?>();
         work.Filter = async (http, next) =>
         {
-            Assert.Equal((2, "endpoint"), ((await app.Locks.ListAsync()).Count, http.GetLock().Name));
+            Assert.Equal((2, "group"), ((await app.Locks.ListAsync()).Count, http.GetLock("group").Name));
             seen.Add(await next());
         };
         foreach (var name in new[] { "group", "endpoint" })

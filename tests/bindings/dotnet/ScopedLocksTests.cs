@@ -117,14 +117,59 @@ public sealed class ScopedLocksTests : IDisposable
     }
 
     [Fact]
+    public async Task AScopeThatAJobsWorkCreatesWaitsForTheEndOfThatJob()
+    {
+        await using var inner = services.CreateAsyncScope();
+        Task background;
+        await using (var job = services.CreateAsyncScope())
+        {
+            background = await job.Locks.RunAndHoldAsync("k", async _ =>
+            {
+                Assert.Contains("its own request or job", (await Assert.ThrowsAsync<LockBusyException>(() => inner.Locks.HoldAsync("k", Short))).Message);
+                Assert.False(await inner.Locks.RunAndHoldAsync("other", _ => Store.CanEnter("k", Short)));
+                return inner.Locks.HoldAsync("k");
+            });
+            await Store.Queued("k", 1);
+        }
+        await background;
+    }
+
+    [Theory, InlineData(false), InlineData(true)]
+    public async Task AtTheMaximumHoldTheAdviceFitsTheCause(bool workHasReturned)
+    {
+        await using var app = await WebApp.StartAsync();
+        await using var scope = app.Host.Services.CreateAsyncScope();
+        LockRequest request = new("row") { MaxHold = Seconds(2) };
+        if (workHasReturned)
+            await scope.Locks.HoldAsync(request);
+        var lost = await Assert.ThrowsAsync<LockLostException>(() => scope.Locks.RunAndHoldAsync(request, ct => Task.Delay(Long, ct)));
+        await Eventually(() => app.Log.Named("MaxHoldReached").Any());
+        var logged = app.Log.Named("MaxHoldNear").Concat(app.Log.Named("MaxHoldReached")).Select(entry => entry.Text);
+        Assert.All(logged.Append(lost.Message), text =>
+            Assert.Equal((workHasReturned, !workHasReturned), (text.Contains("scope has not ended"), text.Contains("raise MaxHold"))));
+    }
+
+    [Fact]
+    public async Task WithAMinimumHoldARepeatDoesNotWaitByDefault()
+    {
+        await using var scope = services.CreateAsyncScope();
+        LockRequest once = new("k") { MinHold = Long / 2 };
+        Assert.Equal((true, false), await Store.TryRunAsync(once, _ => Task.FromResult(false)));
+        Assert.Equal((false, 0), await Store.TryRunAsync(once, _ => Task.FromResult(1)));
+        await Assert.ThrowsAsync<LockBusyException>(() => Store.RunAsync(once, _ => Task.CompletedTask));
+        await Assert.ThrowsAsync<LockBusyException>(() => scope.Locks.HoldAsync(once));
+    }
+
+    [Fact]
     public async Task MisuseIsAnError()
     {
         await Assert.ThrowsAsync<InvalidOperationException>(() => services.GetRequiredService<IScopedLocks>().HoldAsync("k"));
         var scope = services.CreateScope();
         var locks = scope.Locks;
         await locks.HoldAsync(new("k") { Shared = true });
-        foreach (var request in new LockRequest[] { "k", new("k") { Limit = 2 }, new("other") { Reentrant = false } })
+        foreach (var request in new LockRequest[] { "k", new("k") { Limit = 2 } })
             await Assert.ThrowsAsync<LockUsageException>(() => locks.HoldAsync(request));
+        await Assert.ThrowsAsync<ArgumentException>(() => locks.RunAndHold("other", async _ => await Task.Yield()));
         scope.Dispose();
         await Assert.ThrowsAsync<ObjectDisposedException>(() => locks.HoldAsync("k"));
         Assert.Throws<ObjectDisposedException>(locks.ThrowIfLost);

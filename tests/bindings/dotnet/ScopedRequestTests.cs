@@ -1,3 +1,4 @@
+using System.Transactions;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.DependencyInjection;
@@ -12,6 +13,8 @@ public sealed class ScopedRequestTests
     {
         host.MapPost("no-filters", (Work work, HttpContext http, CancellationToken ct) => work.RunAsync(http, ct));
         host.MapPost("no-body", (Work work, HttpContext http, CancellationToken ct) => work.Run(http, ct));
+        host.MapPost("action-scope", (Work work, HttpContext http, CancellationToken ct) => work.Run(http, ct))
+            .WithLock(new LockAttribute("k") { Scope = LockScope.Action });
     });
 
     [Theory, MemberData(nameof(Paths))]
@@ -24,7 +27,7 @@ public sealed class ScopedRequestTests
             await (own = http.Locks).HoldAsync(new("order:1", "own"));
             await app.Host.Services.GetRequiredService<IScopedLocks>().HoldAsync(new("own", "root"));
             await using var inner = http.RequestServices.CreateAsyncScope();
-            await inner.Locks.HoldAsync(new("inner", "order:1"));
+            await inner.Locks.HoldAsync("inner");
         };
         app.Work.Middleware = async (http, next) =>
         {
@@ -69,12 +72,113 @@ public sealed class ScopedRequestTests
         app.Work.Run = (_, _) => Task.WhenAll(Enumerable.Range(0, 10).Select(async _ =>
         {
             await using var scope = app.Host.Services.CreateAsyncScope();
-            await scope.Locks.HoldAsync("order:1");
-            await scope.Locks.HoldAsync("order:1");
+            await scope.Locks.HoldAsync("k");
+            await scope.Locks.HoldAsync("k");
             await commit.PassAsync();
         }));
         Assert.Equal((200, "done"), await app.PostAsync(path));
         Assert.Equal(1, commit.Peak);
+    }
+
+    [Theory]
+    [InlineData("/mvc/empty", "endpoint")]
+    [InlineData("/minimal/empty", "endpoint")]
+    [InlineData("/mvc/permit", "endpoint")]
+    [InlineData("/action-scope", "endpoint")]
+    [InlineData("/mvc/unlocked", "request")]
+    [InlineData("/mvc/unlocked", "inner scope")]
+    [InlineData("/mvc/unlocked", "transaction")]
+    public async Task ABackgroundScopeWaitsForTheCommitOfTheHolder(string path, string holder)
+    {
+        await using var app = await StartAsync();
+        LockRequest request = new("k") { Limit = path == "/mvc/permit" ? 1 : null };
+        var (committed, background) = (false, Task.FromResult(false));
+        async Task<bool> ReadAsync()
+        {
+            await using var scope = app.Host.Services.CreateAsyncScope();
+            return await scope.Locks.RunAndHoldAsync(request, _ => Task.FromResult(committed));
+        }
+        Task StartReading(CancellationToken _) => Task.FromResult(background = ReadAsync());
+        app.Work.Run = async (http, ct) =>
+        {
+            using var transaction = holder == "transaction" ? new TransactionScope(TransactionScopeAsyncFlowOption.Enabled) : null;
+            await using var inner = http.RequestServices.CreateAsyncScope();
+            var locks = holder is "endpoint" or "request" ? http.Locks : inner.Locks;
+            await (holder == "endpoint" ? StartReading(ct) : locks.RunAndHoldAsync(request, StartReading));
+            await locks.HoldAsync(request); // the waiter does not keep the holder out
+            if (transaction is not null)
+                await inner.DisposeAsync();
+            await Task.Delay(Short);
+            committed = true;
+        };
+        Assert.Equal(200, (await app.PostAsync(path)).Status);
+        Assert.True(await background);
+        await app.ReleasedAsync();
+    }
+
+    [Theory, MemberData(nameof(Paths))]
+    public async Task AnAwaitedScopeThatTimesOutNamesItsOwnRequestInTheLog(string path)
+    {
+        await using var app = await StartAsync();
+        app.Work.Run = async (http, _) =>
+        {
+            await http.Locks.HoldAsync("order:1");
+            await using var inner = http.RequestServices.CreateAsyncScope();
+            await inner.Locks.HoldAsync("order:1", Short);
+        };
+        Assert.Equal((409, LockProblemTypes.Busy), await app.PostAsync(path));
+        Assert.Contains("its own request", Assert.Single(app.Log.Named("RequestFailed")).Text);
+    }
+
+    [Fact]
+    public async Task AnInnerScopeDoesNotWaitForAReaderAFreePermitOrItsExplicitOwner()
+    {
+        await using var app = await StartAsync();
+        LockRequest[] requests = [new("r") { Shared = true }, new("s") { Limit = 2 }, new("o") { Owner = LockOwner.Create() }];
+        app.Work.Run = async (http, _) =>
+        {
+            await using var inner = http.RequestServices.CreateAsyncScope();
+            foreach (var request in requests)
+                await http.Locks.RunAndHoldAsync(request, _ => inner.Locks.HoldAsync(request, Short));
+        };
+        Assert.Equal((200, ""), await app.PostAsync("/no-body"));
+        Assert.Empty(await app.Locks.ListAsync());
+    }
+
+    [Theory, MemberData(nameof(Paths))]
+    public async Task ALockThatIsNotReentrantEndsWithItsOwnScope(string path)
+    {
+        await using var app = await StartAsync();
+        LockRequest row = new("row") { Reentrant = false };
+        app.Work.Run = async (http, _) =>
+        {
+            await using (var scope = http.RequestServices.CreateAsyncScope())
+            {
+                await scope.Locks.RunAndHoldAsync(row, _ => scope.Locks.HoldAsync(row));
+                Assert.False(await scope.Locks.RunAndHoldAsync(row, _ => app.Locks.CanEnter("row", Short)));
+            }
+            Assert.True(await app.Locks.CanEnter("row"));
+        };
+        Assert.Equal((200, "done"), await app.PostAsync(path));
+    }
+
+    [Fact]
+    public async Task BlockedWaitersLeaveThreadsForTheHoldersCommit()
+    {
+        const int Buyers = 300;
+        await using var app = await StartAsync();
+        var (commit, blocked) = (new Section(), 0);
+        ThreadPool.GetMinThreads(out var before, out _);
+        app.Work.Run = (http, _) =>
+        {
+            Interlocked.Increment(ref blocked);
+            Assert.Same(Thread.CurrentThread, http.Locks.RunAndHold("k", _ => Thread.CurrentThread, Seconds(30)));
+            return commit.PassAsync(until: Eventually(() => blocked == Buyers));
+        };
+        var replies = await Task.WhenAll(Enumerable.Range(0, Buyers).Select(_ => app.PostAsync("/no-body")));
+        Assert.All(replies, reply => Assert.Equal(200, reply.Status));
+        ThreadPool.GetMinThreads(out var after, out _);
+        Assert.Equal((1, before), (commit.Peak, after));
     }
 
     [Fact]

@@ -35,7 +35,7 @@ static class Support
 
     public static Task Canceled(CancellationToken token) => Eventually(() => token.IsCancellationRequested);
 
-    public static Task<T> Fails<T>(Func<ValueTask<ILockHandle>> acquire) where T : Exception =>
+    public static Task<T> Fails<T>(Func<PendingLock<ILockHandle>> acquire) where T : Exception =>
         Assert.ThrowsAnyAsync<T>(async () => await acquire());
 
     public static Task Queued(this ILockAdmin locks, string name, int waiters) =>

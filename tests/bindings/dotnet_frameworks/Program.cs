@@ -30,7 +30,8 @@ else
 var app = builder.Build();
 if (boilerplate)
     app.UseAbp(options => options.UseCastleLoggerFactory = false);
-// LOGGING
+app.UseSerilogRequestLogging();
+app.UseHttpMetrics();
 app.Use(async (http, next) =>
 {
     await next(http);

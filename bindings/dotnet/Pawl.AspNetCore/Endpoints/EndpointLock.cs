@@ -64,36 +64,22 @@ internal sealed class EndpointLock
     /// <summary>Acquires the lock, and runs the application's filters and the endpoint.</summary>
     /// <param name="call">The request, and the bound arguments in the order of the parameters.</param>
     /// <param name="invoke">It must pass the token in place of the endpoint's own.</param>
-    public async Task RunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
+    /// <returns>Null if they ran. Otherwise the refusal, which the caller must use as the endpoint's result.</returns>
+    public async Task<LockProblem?> RunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
     {
-        var http = call.HttpContext;
-        var (locks, provider) = (RequestUnitOfWork.Of(http), GetProvider(http.RequestServices));
-        var request = CreateRequest(FormatNames(call), TraceId(http), minHold);
-        var chain = new EnclosingLocks(http, this, request.NameArray);
-        if (locks.FindPermit(provider, request) is { } permit)
-        {
-            await locks.RunAsync(permit, LockScope.Request, stop => chain.RunAsync(invoke, stop));
-            return;
-        }
-
-        // If a later lock is busy, the endpoint does not run. A minimum hold would then reject the client's retry.
-        var defersMinHold = minHold is not null && !chain.IsComplete;
-        var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
-        if (minHold is not null)
-            locks.IgnoreDisconnect(settings.Scope);
-        ILockHandle handle;
+        var started = false;
         try
         {
-            handle = await provider.AcquireAsync(initial, GetTimeout(provider, request), http.RequestAborted);
+            return await AcquireAndRunAsync(call, stop =>
+            {
+                started = true;
+                return invoke(stop);
+            });
         }
-        catch (LockBusyException error)
+        catch (PawlException error) when (!started && error is LockBusyException or LockStoreException or InvalidLockNameException)
         {
-            error.MinHold = minHold;
-            throw;
+            return Refuse(error);
         }
-        if (defersMinHold)
-            chain.OnComplete = () => AddMinHoldAsync(provider, request, handle);
-        await locks.AddAndRunAsync(new(provider, request, handle), settings.Scope, stop => chain.RunAsync(invoke, stop));
     }
 
     /// <exception cref="LockUsageException">The arguments now need a lock that is not among <paramref name="held"/>.</exception>
@@ -108,6 +94,41 @@ internal sealed class EndpointLock
         {
             LockName = locked,
         };
+    }
+
+    private async Task<LockProblem?> AcquireAndRunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
+    {
+        var http = call.HttpContext;
+        var (locks, provider) = (RequestUnitOfWork.Of(http), GetProvider(http.RequestServices));
+        var request = CreateRequest(FormatNames(call), TraceId(http), minHold);
+        var chain = new EnclosingLocks(http, this, request.NameArray);
+        if (locks.FindPermit(provider, request) is { } permit)
+        {
+            await locks.RunAsync(permit, LockScope.Request, stop => chain.RunAsync(invoke, stop));
+            return null;
+        }
+
+        // If a later lock is busy, the endpoint does not run. A minimum hold would then reject the client's retry.
+        var defersMinHold = minHold is not null && !chain.IsComplete;
+        var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
+        if (minHold is not null)
+            locks.IgnoreDisconnect(settings.Scope);
+        // A try saves an exception for each busy request. Another provider's default timeout is unknown.
+        var handle = provider is LockProvider own
+            ? await own.TryAcquireAsync(initial, GetTimeout(own, request), http.RequestAborted)
+            : await provider.AcquireAsync(initial, timeout, http.RequestAborted);
+        if (handle is null)
+            return Refuse(new LockBusyException($"Lock '{request}' is busy.") { LockName = request.ToString() });
+        if (defersMinHold)
+            chain.OnComplete = () => AddMinHoldAsync(provider, request, handle);
+        await locks.AddAndRunAsync(new(provider, request, handle), settings.Scope, stop => chain.RunAsync(invoke, stop));
+        return null;
+    }
+
+    private LockProblem Refuse(PawlException reason)
+    {
+        (reason as LockBusyException)?.MinHold = minHold;
+        return LockProblem.Refusal(reason);
     }
 
     /// <summary>The minimum hold of a re-entry applies to the whole lock, and counts from its grant.</summary>
@@ -137,11 +158,10 @@ internal sealed class EndpointLock
     /// A timeout of zero never re-enters. But a request that has the lock already, from middleware or from an earlier
     /// run of the pipeline, is not a duplicate of itself. It gets the shortest timeout that does re-enter.
     /// </summary>
-    private TimeSpan? GetTimeout(ILockProvider provider, LockRequest request) =>
-        timeout == TimeSpan.Zero && request.Limit is null
-        && provider is LockProvider own && Turn.Find(own, request) is not null
+    private TimeSpan GetTimeout(LockProvider provider, LockRequest request) =>
+        timeout == TimeSpan.Zero && request.Limit is null && Turn.Find(provider, request) is not null
             ? TimeSpan.FromMilliseconds(1)
-            : timeout;
+            : timeout ?? provider.WaitTimeout;
 
     /// <exception cref="InvalidLockNameException">A value is null or empty. All such requests would share one lock.</exception>
     private string[] FormatNames(EndpointFilterInvocationContext call)
@@ -174,6 +194,8 @@ internal sealed class EndpointLock
                     throw new InvalidLockNameException($"A request can name at most {Native.NAMES_MAX} different resources.");
             }
         }
+        if (names.Count == 0)
+            throw new InvalidLockNameException($"{string.Join(" or ", templates.Select(template => template.Collection))} is required.");
         return [.. names];
     }
 

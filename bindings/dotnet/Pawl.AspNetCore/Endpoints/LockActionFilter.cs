@@ -22,9 +22,9 @@ internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncAction
         return new DefaultEndpointFilterInvocationContext(context.HttpContext, arguments);
     }
 
-    public Task OnActionExecutionAsync(ActionExecutingContext context, ActionExecutionDelegate next)
+    public async Task OnActionExecutionAsync(ActionExecutingContext context, ActionExecutionDelegate next)
     {
-        return endpointLock.RunAsync(CallOf(context, Lock.Parameters), async stop =>
+        var refusal = await endpointLock.RunAsync(CallOf(context, Lock.Parameters), async stop =>
         {
             foreach (var parameter in Lock.Parameters)
             {
@@ -34,6 +34,8 @@ internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncAction
             if (await next() is { Exception: { } error, ExceptionHandled: false })
                 ExceptionDispatchInfo.Throw(error);
         });
+        if (refusal is not null)
+            context.Result = refusal;
     }
 }
 

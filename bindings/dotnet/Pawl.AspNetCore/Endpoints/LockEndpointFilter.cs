@@ -33,13 +33,13 @@ internal sealed class LockEndpointFilter(EndpointBuilder endpoint, LockAttribute
             if (bindsArguments && call.HttpContext.Response.StatusCode == StatusCodes.Status400BadRequest)
                 return await next(call);
             object? result = null;
-            await endpointLock.RunAsync(call, async stop =>
+            var refusal = await endpointLock.RunAsync(call, async stop =>
             {
                 foreach (var parameter in tokens)
                     call.Arguments[parameter.Position] = stop;
                 result = await next(call);
             });
-            return result;
+            return refusal ?? result;
         };
     }
 }

@@ -50,7 +50,7 @@ internal sealed class ArgumentPath
         return Format(value);
     }
 
-    /// <summary>Returns at least one text. A null value or an empty collection gives null.</summary>
+    /// <summary>Returns the text of each element. A null element gives null, and a null collection counts as empty.</summary>
     /// <exception cref="LockUsageException">A value has no stable text.</exception>
     public IEnumerable<string?> ReadAll(EndpointFilterInvocationContext call)
     {
@@ -58,10 +58,10 @@ internal sealed class ArgumentPath
         foreach (var step in steps)
         {
             values = step is null
-                ? values.SelectMany(value => ((IEnumerable?)value)?.Cast<object?>() ?? [null])
+                ? values.SelectMany(value => ((IEnumerable?)value)?.Cast<object?>() ?? [])
                 : values.Select(value => value is null ? null : step.GetValue(value));
         }
-        return values.DefaultIfEmpty().Select(Format);
+        return values.Select(Format);
     }
 
     [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = TrimmedMembers)]

@@ -41,6 +41,9 @@ internal sealed partial class NameTemplate
     /// <summary>The headers that the name contains.</summary>
     public List<string> HeaderKeys { get; } = [];
 
+    /// <summary>The quoted path of the name's collection, if it has one.</summary>
+    public string? Collection { get; private set; }
+
     public bool HasCollection => elements is not null;
 
     /// <summary>Returns one name, or one for each element of the collection. Enumerate it in the invariant culture.</summary>
@@ -90,6 +93,7 @@ internal sealed partial class NameTemplate
         var description = $"'{path}'";
         if (!argument.IsCollection)
             return call => Require(description, argument.Read(call));
+        Collection = description;
         elements = call => argument.ReadAll(call).Select(text => Require(description, text));
         return null;
     }

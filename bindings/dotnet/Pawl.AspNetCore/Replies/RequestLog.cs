@@ -8,8 +8,8 @@ internal static partial class RequestLog
 {
     public static ILogger For(IServiceProvider services) => services.GetRequiredService<ILogger<LockAttribute>>();
 
-    [LoggerMessage(20, LogLevel.Warning, "The request failed with 503 because of lock {LockName}")]
-    public static partial void RequestFailed(this ILogger logger, Exception error, string? lockName);
+    [LoggerMessage(20, LogLevel.Warning, "The request failed with {StatusCode} because of lock {LockName}: {Reason}")]
+    public static partial void RequestFailed(this ILogger logger, Exception? error, int statusCode, string? lockName, string reason);
 
     [LoggerMessage(21, LogLevel.Error,
         "The reply was cut off, because lock {LockName} failed after it had started. Its work may have been committed")]
@@ -18,4 +18,19 @@ internal static partial class RequestLog
     [LoggerMessage(22, LogLevel.Warning, "This version of ASP.NET Core lacks the non-public member {Member}. An endpoint"
         + " filter or middleware may commit after a lock is lost, unless it passes RequestAborted. Update Pawl.AspNetCore")]
     public static partial void FrameworkMemberMissing(this ILogger logger, string member);
+}
+
+/// <summary>Logs failed requests. An outage fails all of them, so at most one per second gets its stack trace.</summary>
+internal sealed class FailureLog(ILogger logger)
+{
+    private const long TraceIntervalMs = 1000;
+
+    private long nextTraceMs;
+
+    public void Write(int status, PawlException error)
+    {
+        var (now, next) = (Environment.TickCount64, Volatile.Read(ref nextTraceMs));
+        var hasTrace = now >= next && Interlocked.CompareExchange(ref nextTraceMs, now + TraceIntervalMs, next) == next;
+        logger.RequestFailed(hasTrace ? error : null, status, error.LockName, error.Message);
+    }
 }

@@ -28,6 +28,7 @@ internal sealed class PawlStartupFilter : IStartupFilter
         services.Insert(0, ServiceDescriptor.Singleton<IStartupFilter>(new PawlStartupFilter()));
         var handler = new LockExceptionHandler();
         services.AddSingleton<IExceptionHandler>(handler).AddSingleton<IDeveloperPageExceptionFilter>(handler);
+        services.AddSingleton(provider => new FailureLog(RequestLog.For(provider)));
         services.AddSingleton<IFilterProvider>(new LossActionFilter());
         services.AddSingleton<IApiDescriptionProvider>(provider => new LockApiDescription(provider));
         if (!JsonSerializer.IsReflectionEnabledByDefault)

@@ -48,16 +48,6 @@ internal sealed class RequestUnitOfWork : UnitOfWork
 
     protected override UnitOfWork Request => this;
 
-    /// <summary>A WebSocket or a hub's connection is one request, but each of its messages commits by itself.</summary>
-    protected override bool CoversInnerScopes
-    {
-        get
-        {
-            lock (Sync)
-                return !HasEnded && !IsWebSocket && http.GetEndpoint()?.Metadata.GetMetadata<HubMetadata>() is null;
-        }
-    }
-
     private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
 
     public static RequestUnitOfWork Of(HttpContext http) => http.Features.Get<RequestUnitOfWork>()
@@ -98,19 +88,39 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         }
     }
 
+    /// <summary>Finds the request's lock with a name, or without a name the only lock of its endpoint.</summary>
+    /// <exception cref="InvalidOperationException">Several locks match.</exception>
+    public ILockHandle? FindHandle(string? name)
+    {
+        var candidates =
+            from watch in watches
+            from held in watch.Names
+            where name is null ? watch.EndpointScope is not null : held == name
+            select (Name: held, watch.Lock);
+        return candidates.DistinctBy(each => (each.Name, each.Lock.Provider)).ToArray() switch
+        {
+            [] => null,
+            [var only] => only.Lock.HandleFor(only.Name),
+            var several => throw new InvalidOperationException(name is null
+                ? $"The endpoint holds several locks: {string.Join(", ", several.Select(each => each.Name))}. Call GetLock(name)."
+                : $"The request holds lock '{name}' in several stores. Call GetLock of that store's IScopedLocks."),
+        };
+    }
+
     /// <summary>Finds the permit that an earlier run of the pipeline acquired. A semaphore cannot be re-entered.</summary>
-    public ILockHandle? FindPermit(ILockProvider provider, LockRequest request) =>
+    public KeptLock? FindPermit(ILockProvider provider, LockRequest request) =>
         request.Limit is not null && Find(provider, request.NameArray[0]) is { } held
         && held.Request.Limit == request.Limit && held.Request.Names.SequenceEqual(request.Names)
-            ? held.Handle
+            ? held
             : null;
 
     /// <summary>Takes over an endpoint's new lock, and runs the application's filters and the endpoint.</summary>
     public async Task AddAndRunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
     {
+        held.BeginWork(this);
         if (scope == LockScope.Action)
         {
-            await RunAsync(held.Handle, scope, invoke);
+            await RunAsync(held, scope, invoke);
             return;
         }
         // Outer code may have started a task that runs beside the endpoint. That task must not re-enter while the
@@ -120,7 +130,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         {
             await AddAsync(held);
             RefuseWebSocket(held.Request);
-            await RunAsync(held.Handle, scope, invoke);
+            await RunAsync(held, scope, invoke);
         }
         finally
         {
@@ -129,10 +139,9 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     }
 
     /// <summary>Runs the application's filters and the endpoint. With the action scope, it then releases the lock.</summary>
-    public async Task RunAsync(ILockHandle handle, LockScope scope, Func<CancellationToken, Task> invoke)
+    public async Task RunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
     {
-        var (watch, outerHandle) = (AddWatch(handle), http.Features.Get<ILockHandle>());
-        http.Features.Set(handle);
+        var watch = AddWatch(held, scope);
         watch.SurroundsEndpoint = true;
         outerFilters++;
         try
@@ -153,11 +162,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
             // A loss during a filter's commit is thrown too, because middleware may not have committed yet.
             var loss = scope == LockScope.Action ? EndWatch(watch, error) : TakeLoss(error);
             if (scope == LockScope.Action)
-            {
-                if (http.Features.Get<ILockHandle>() == handle) // an inner lock can have the longer scope
-                    http.Features.Set(outerHandle);
-                await handle.DisposeAsync();
-            }
+                await held.Handle.DisposeAsync();
             if (loss is not null)
                 throw loss;
         }
@@ -222,32 +227,43 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     {
         lock (Sync)
         {
-            if (AreHeld)
-                http.Features.Set<ILockHandle>(null);
             watches = [];
             return EndAsync(blocking: false);
         }
     }
 
-    protected override async Task<ILockHandle> AcquireFromStoreAsync(LockWait wait, LockRequest request)
+    /// <remarks>
+    /// A WebSocket or a hub's connection is one request, but each of its messages commits by itself. A lock with the
+    /// action scope ends before the request, so an inner scope waits for it in the store.
+    /// </remarks>
+    protected override bool Covers(LockRequest request)
+    {
+        lock (Sync)
+        {
+            return !HasEnded && !IsWebSocket && http.GetEndpoint()?.Metadata.GetMetadata<HubMetadata>() is null
+                && !watches.Any(watch => watch.EndpointScope == LockScope.Action && watch.Names.Intersect(request.NameArray).Any());
+        }
+    }
+
+    protected override async Task<KeptLock> AcquireFromStoreAsync(LockWait wait, LockRequest request)
     {
         if (request.MinHold > TimeSpan.Zero)
             IgnoreDisconnect(LockScope.Request);
-        var handle = await base.AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
-        AddWatch(handle);
+        var held = await base.AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
+        AddWatch(held, endpointScope: null);
         RefuseWebSocket(request);
-        return handle;
+        return held;
     }
 
-    private Watch AddWatch(ILockHandle handle)
+    private Watch AddWatch(KeptLock held, LockScope? endpointScope)
     {
-        var watch = new Watch(handle);
+        var watch = new Watch(held, endpointScope);
         lock (Sync)
         {
             if (!HasEnded)
                 watches = [watch, .. watches];
         }
-        handle.LostToken.UnsafeRegister(static self => ((RequestUnitOfWork)self!).CancelAtLoss(), this);
+        held.Handle.LostToken.UnsafeRegister(static self => ((RequestUnitOfWork)self!).CancelAtLoss(), this);
         return watch;
     }
 
@@ -293,10 +309,13 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     }
 
     /// <summary>A lock whose loss fails the request.</summary>
-    private sealed class Watch(ILockHandle handle)
+    private sealed class Watch(KeptLock held, LockScope? endpointScope)
     {
-        public ILockHandle Handle => handle;
-        public bool IsLost => handle.LostToken.IsCancellationRequested;
+        public KeptLock Lock => held;
+        public LockScope? EndpointScope => endpointScope; // null for a lock of IScopedLocks
+        public string[] Names => held.Request.NameArray;
+        public ILockHandle Handle => held.Handle;
+        public bool IsLost => Handle.LostToken.IsCancellationRequested;
         public bool IsReported { get; set; }
         public bool SurroundsEndpoint { get; set; }
         public CancellationTokenRegistration Link { get; set; } // see LinkRequestAborted

@@ -7,8 +7,10 @@ internal static partial class Log
 {
     private const int LibraryEventBase = 100;
 
-    public const string MaxHoldAdvice =
+    public const string SlowWorkAdvice =
         "For longer work, raise MaxHold in the LockRequest or in PawlOptions, or MaxHoldSeconds in [Lock]";
+    public const string LongScopeAdvice = "Its scope has not ended, and IScopedLocks holds a lock until then. Create a scope"
+        + " for each job, row or event. Inside a request, also set Reentrant = false";
 
     /// <summary>Logs a line of libpawl. Each kind is an event of its own, also one that a later libpawl adds.</summary>
     public static void Library(this ILogger logger, LogLevel level, LogKind kind, string line) =>
@@ -36,9 +38,9 @@ internal static partial class Log
     public static partial void ReentryOutlivesHolder(this ILogger logger, string lockName);
 
     [LoggerMessage(8, LogLevel.Error, "Lock {LockName} with token {FencingToken} was lost: it has reached its maximum"
-        + " hold time of {MaxHoldSeconds} s. " + MaxHoldAdvice)]
+        + " hold time of {MaxHoldSeconds} s. {Advice}")]
     public static partial void MaxHoldReached(
-        this ILogger logger, string lockName, long fencingToken, double maxHoldSeconds);
+        this ILogger logger, string lockName, long fencingToken, double maxHoldSeconds, string advice);
 
     [LoggerMessage(9, LogLevel.Warning,
         "Lock {LockName} was released while its TransactionScope was still open, so it does not cover the commit. Use "

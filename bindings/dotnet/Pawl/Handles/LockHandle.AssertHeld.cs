@@ -9,17 +9,11 @@ internal sealed partial class LockHandle
     // Values of SQLSTATE.
     private const string NotHeld = "PW001", NoTransaction = "25P01", NoSchema = "3F000";
 
-    public async Task AssertHeldAsync(DbTransaction transaction, CancellationToken cancellationToken = default) =>
-        await AssertHeldAsync(CreateCommand(transaction), blocking: false, cancellationToken).ConfigureAwait(false);
+    public Task AssertHeldAsync(DbTransaction transaction, bool blocking, CancellationToken cancellationToken) =>
+        AssertHeldAsync(CreateCommand(transaction), blocking, cancellationToken);
 
-    public async Task AssertHeldAsync(DbConnection connection, CancellationToken cancellationToken = default) =>
-        await AssertHeldAsync(CreateCommand(connection), blocking: false, cancellationToken).ConfigureAwait(false);
-
-    public void AssertHeld(DbTransaction transaction) =>
-        AssertHeldAsync(CreateCommand(transaction), blocking: true, default).GetAwaiter().GetResult();
-
-    public void AssertHeld(DbConnection connection) =>
-        AssertHeldAsync(CreateCommand(connection), blocking: true, default).GetAwaiter().GetResult();
+    public Task AssertHeldAsync(DbConnection connection, bool blocking, CancellationToken cancellationToken) =>
+        AssertHeldAsync(CreateCommand(connection), blocking, cancellationToken);
 
     private static DbCommand CreateCommand(DbConnection connection)
     {

@@ -36,6 +36,11 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     /// <summary>Null if nested calls do not re-enter this lock through the call chain.</summary>
     public Turn? Turn { get; private set; }
 
+    /// <summary>True once the work that acquired the lock has returned, and only its scope keeps it.</summary>
+    public bool OutlivesWork { get; set; }
+
+    private string MaxHoldAdvice => OutlivesWork ? Log.LongScopeAdvice : Log.SlowWorkAdvice;
+
     public string Name { get; private set; } = request.NameArray[0];
     public long FencingToken { get; private set; }
     public bool IsHeld => Check() is (Native.OK, null);
@@ -78,6 +83,16 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     public static IEnumerable<LockHandle> HeldThrough(LockProvider provider) =>
         Active.Select(entry => entry.Value)
             .Where(handle => handle.Provider == provider && handle.granted && !handle.disposed);
+
+    /// <summary>libpawl's warning before the maximum hold time identifies its lock only by the quoted name, which has the prefix.</summary>
+    public static string AdviceOnWarning(NativeClient client, string line) =>
+        Active.Select(entry => entry.Value).Any(handle => handle.OutlivesWork && handle.Provider.Client == client
+            && handle.Request.NameArray.Any(name => line.Contains(name + '"')))
+            ? Log.LongScopeAdvice
+            : Log.SlowWorkAdvice;
+
+    /// <summary>Finds the lock behind a public handle. Null for a mock.</summary>
+    public static LockHandle? Of(ILockHandle handle) => (handle is NamedHandle named ? named.Whole : handle) as LockHandle;
 
     public long GetFencingToken(string name) => Native.pawl_lock_name_token(pointer, name) is var token and not 0
         ? token : throw new KeyNotFoundException($"'{name}' is not a name of lock '{request}'.");
@@ -194,7 +209,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         held = provider.Telemetry.BeginHold(request, FencingToken);
     }
 
-    private static TransactionInformation? FindAmbientTransaction()
+    public static TransactionInformation? FindAmbientTransaction()
     {
         try
         {
@@ -268,7 +283,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         if (reason == LockLossReason.ProviderDisposed)
             provider.Logger.LockLeftToExpire(request.ToString());
         else if (reason == LockLossReason.MaxHold)
-            provider.Logger.MaxHoldReached(request.ToString(), FencingToken, maxHoldSeconds);
+            provider.Logger.MaxHoldReached(request.ToString(), FencingToken, maxHoldSeconds, MaxHoldAdvice);
         else
             provider.Logger.LockLost(request.ToString(), FencingToken, reason);
         provider.Telemetry.CountLoss(request, reason);
@@ -304,7 +319,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             LockLossReason.Expired => "its lease ended before it was renewed",
             LockLossReason.Unreachable => "the store was unreachable, or rejected the renewals",
             LockLossReason.MaxHold => FormattableString.Invariant(
-                $"the work ran for longer than its maximum hold time of {maxHoldSeconds} s. {Log.MaxHoldAdvice}"),
+                $"it has reached its maximum hold time of {maxHoldSeconds} s. {MaxHoldAdvice}"),
             LockLossReason.Revoked => "it was force-released",
             _ => "the provider was disposed",
         };

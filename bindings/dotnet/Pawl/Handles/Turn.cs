@@ -15,6 +15,8 @@ internal sealed class Turn
     private volatile LockHandle? handle; // null once it has ended
     private Turn? outer; // the next in the chain, of any name
     private SemaphoreSlim? gate;
+    private volatile UnitOfWork? unit;
+    private int joined;
 
     public Turn(LockHandle handle, Turn? parent)
     {
@@ -29,6 +31,16 @@ internal sealed class Turn
     /// <summary>True if the owner is only a reader. Its re-entries are readers too, and can run in parallel.</summary>
     public bool IsReadOnly => root.shared;
 
+    /// <summary>The unit that may have uncommitted work under this turn. Null if the application releases the lock itself.</summary>
+    public UnitOfWork? Unit
+    {
+        get => unit ?? parent?.Unit;
+        set => unit = value;
+    }
+
+    /// <summary>False in another unit of work, which would read the data from before this one's commit.</summary>
+    public bool IsOpenToCaller => IsReadOnly || Unit is not { } own || own == UnitOfWork.Current;
+
     /// <summary>Taken for the lifetime of each re-entry.</summary>
     public SemaphoreSlim Gate => Volatile.Read(ref gate)
         ?? Interlocked.CompareExchange(ref gate, new(IsReadOnly ? int.MaxValue : 1), null) ?? gate;
@@ -41,11 +53,11 @@ internal sealed class Turn
     public static Turn? Find(LockProvider provider, LockRequest request)
     {
         var match = SkipEnded(Innermost.Value);
-        while (match is not null && !match.Overlaps(provider, request))
+        while (match is not null && !match.Admits(provider, request))
             match = match.outer = SkipEnded(match.outer);
         var scoped = UnitOfWork.CurrentTurns;
         for (var i = 0; match is null && i < scoped.Length; i++)
-            match = scoped[i].Overlaps(provider, request) ? scoped[i] : null;
+            match = scoped[i].Admits(provider, request) ? scoped[i] : null;
         return match?.FindInnermost();
     }
 
@@ -54,17 +66,28 @@ internal sealed class Turn
     {
         // Inside a multi-key lock, the flow may have passed the gate already, for another of its names.
         var innermost = Innermost.Value;
-        while (innermost is not null && (innermost.root != root || innermost.handle is null))
+        while (innermost is not null && !IsUsable(innermost))
             innermost = innermost.outer;
 
         // A turn of the scope keeps the gate of the turn that it re-entered until the scope ends. A caller that went
         // to that gate would wait for its own request.
         foreach (var turn in UnitOfWork.CurrentTurns)
         {
-            if (turn.root == root && turn.handle is not null && (innermost is null || turn.IsInside(innermost)))
+            if (IsUsable(turn) && (innermost is null || turn.IsInside(innermost)))
                 return turn;
         }
         return innermost;
+
+        bool IsUsable(Turn turn) => turn.root == root && turn.handle is not null && turn.IsOpenToCaller;
+    }
+
+    /// <summary>Whether a request or job around the caller holds one of a request's names, but does not lend it.</summary>
+    public static bool IsHeldByAnotherUnit(LockProvider provider, LockRequest request)
+    {
+        List<Turn> turns = [.. UnitOfWork.CurrentTurns];
+        for (var turn = Innermost.Value; turn is not null; turn = turn.outer)
+            turns.Add(turn);
+        return turns.Exists(turn => turn.Overlaps(provider, request) && !turn.IsOpenToCaller);
     }
 
     /// <summary>Whether the caller's flow holds one of a request's names with an owner that excludes this one.</summary>
@@ -105,6 +128,8 @@ internal sealed class Turn
     /// <summary>Adds the turn to the caller's flow. An async method's caller does not see this.</summary>
     public void JoinFlow()
     {
+        if (Interlocked.Exchange(ref joined, 1) != 0) // an acquire can be awaited twice
+            return;
         outer = SkipEnded(Innermost.Value);
         Innermost.Value = this;
     }
@@ -135,6 +160,9 @@ internal sealed class Turn
     }
 
     private bool IsInside(Turn other) => parent is not null && (parent == other || parent.IsInside(other));
+
+    private bool Admits(LockProvider provider, LockRequest request) =>
+        Overlaps(provider, request) && handle is { Request.Reentrant: true } && IsOpenToCaller;
 
     public bool Overlaps(LockProvider provider, LockRequest request) =>
         handle is { } held && held.Provider == provider && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);

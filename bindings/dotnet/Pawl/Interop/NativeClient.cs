@@ -126,7 +126,7 @@ internal sealed class NativeClient
             _ => LogLevel.Debug,
         };
         if (kind == LogKind.MaxHoldNear)
-            line += $". {Log.MaxHoldAdvice}";
+            line += $". {LockHandle.AdviceOnWarning(client, line)}";
         // While the logger blocks, further lines stay in libpawl's queue, which is bounded.
         Task.WaitAny(client.lastReport, client.closing.Task);
         client.Report(() => client.logger.Library(level, kind, line));

@@ -1,12 +1,15 @@
-using System.Diagnostics;
+using System.Transactions;
 
 namespace Pawl;
 
-/// <summary>A lock of a <see cref="UnitOfWork"/>. The scope and each running work have a reference to it.</summary>
+/// <summary>A lock of a <see cref="UnitOfWork"/>. The unit and each running work have a reference to it.</summary>
 internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILockHandle handle)
 {
-    private KeptLock? source; // the outer scope's lock, if this is only a turn in it
+    private KeptLock? source; // the request's lock, if this is only a turn in it
     private int references = 1;
+    private volatile bool hasWork;
+    private TransactionInformation? transaction; // the ambient one of an inner scope's work
+    private UnitOfWork? lender; // the request to which the source belongs
 
     public ILockProvider Provider => provider;
     public LockRequest Request => request;
@@ -18,11 +21,33 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
     /// <summary>Whether calls of <see cref="ILockProvider"/> re-enter it. They never re-enter a semaphore.</summary>
     public bool IsReentrant => handle is LockHandle { Turn: not null };
 
+    /// <summary>Whether its unit has worked under it. That work may be uncommitted until the unit ends.</summary>
+    public bool HasWork => hasWork;
+
     /// <summary>Drops one reference to each lock. The last reference releases the lock.</summary>
-    public static async Task ReleaseAllAsync(KeptLock[] locks, bool blocking = false)
+    /// <remarks>All releases start at once, so that none of them needs a thread of a starved pool.</remarks>
+    public static Task ReleaseAllAsync(KeptLock[] locks, bool blocking) =>
+        Task.WhenAll(Array.ConvertAll(locks, held => held.ReleaseAsync(blocking).AsTask()));
+
+    public ILockHandle HandleFor(string name) => request.NameArray.Length == 1 ? handle : new NamedHandle(handle, name);
+
+    /// <summary>Whether a scope inside this lock's request may work under it. A reader has nothing to commit.</summary>
+    public bool CanLendTo(LockRequest other) => (request.Shared && other.Shared) || (!HasWork && request.Reentrant && other.Reentrant);
+
+    /// <summary>Closes the lock to all other units of work. The caller must have the turn.</summary>
+    public void BeginWork(UnitOfWork unit)
     {
-        foreach (var held in locks)
-            await held.ReleaseAsync(blocking).ConfigureAwait(false);
+        hasWork = true;
+        Turn?.Unit = unit;
+        if (source is not null && transaction is not { Status: TransactionStatus.Active })
+            transaction = LockHandle.FindAmbientTransaction();
+    }
+
+    /// <summary>If the lock reaches its maximum hold time from now on, the cause is the scope, and not slow work.</summary>
+    public void EndFirstWork()
+    {
+        if (handle is LockHandle { IsLost: false } own)
+            own.OutlivesWork = true;
     }
 
     public void AddReference() => Interlocked.Increment(ref references);
@@ -35,7 +60,7 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
             ObjectDisposedException.ThrowIf(Turn.Handle is null, typeof(ILockHandle));
             var parent = Turn.FindInnermost() ?? Turn;
             parent.RefuseUpgrade(wait.Request);
-            if (!await parent.Gate.WaitAsync(wait.Remaining, wait.CancellationToken).ConfigureAwait(false))
+            if (!await wait.EnterAsync(parent.Gate).ConfigureAwait(false))
                 throw wait.CreateBusyException();
             if (parent.Handle is not null)
                 return new((LockHandle)handle, parent);
@@ -45,11 +70,11 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
     }
 
     /// <summary>Waits for a turn that lasts as long as an inner scope, which may have a commit of its own.</summary>
-    public async Task<KeptLock> ShareAsync(LockWait wait)
+    public async Task<KeptLock> LendAsync(LockWait wait, UnitOfWork from)
     {
         var turn = await WaitForTurnAsync(wait).ConfigureAwait(false);
         AddReference();
-        return new(provider, request, handle) { Turn = turn, source = this };
+        return new(provider, request, handle) { Turn = turn, source = this, lender = from };
     }
 
     private ValueTask ReleaseAsync(bool blocking)
@@ -58,6 +83,9 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
             return default;
         if (source is not null)
         {
+            // An inner scope that ends before its TransactionScope leaves the commit to the request.
+            if (transaction is { Status: TransactionStatus.Active })
+                source.BeginWork(lender!);
             Turn?.End();
             return source.ReleaseAsync(blocking);
         }
@@ -66,28 +94,4 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
         handle.Dispose();
         return default;
     }
-}
-
-/// <summary>One call's wait, whose timeout covers both the store and the other tasks of its scope.</summary>
-internal sealed record LockWait(
-    ILockProvider Provider, LockRequest Request, TimeSpan? Timeout, CancellationToken CancellationToken)
-{
-    private readonly long start = Stopwatch.GetTimestamp();
-
-    /// <summary>It is zero only for a timeout of zero, which has its own rule of re-entry.</summary>
-    public TimeSpan Remaining
-    {
-        get
-        {
-            var total = Timeout ?? (Provider as LockProvider)?.WaitTimeout ?? LockProvider.DefaultWaitTimeout;
-            return total <= TimeSpan.Zero ? total
-                : TimeSpan.FromMilliseconds(Math.Max(1, (total - Stopwatch.GetElapsedTime(start)).TotalMilliseconds));
-        }
-    }
-
-    public LockBusyException CreateBusyException() =>
-        new($"Lock '{Request}' is busy: another task or inner scope of the same request or job is using it.")
-        {
-            LockName = Request.ToString(),
-        };
 }

@@ -9,37 +9,49 @@ internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? service
     {
         get
         {
-            var scope = services?.Unit ?? UnitOfWork.CurrentRequest
+            var scope = services?.Unit ?? (UnitOfWork.CurrentRequest is null ? null : UnitOfWork.Current)
                 ?? throw new InvalidOperationException("IScopedLocks was resolved outside a scope, so its locks would"
                     + " never be released. Resolve it from IServiceScopeFactory.CreateAsyncScope(), or use ILockProvider.");
             return scope.HasEnded ? throw UnitOfWork.CreateEndedException() : scope;
         }
     }
 
-    public ILockHandle GetLock(string name) => Scope.Find(provider, name)?.Handle
+    public ILockHandle GetLock(string name) => Scope.Find(provider, name)?.HandleFor(name)
         ?? throw new InvalidOperationException($"The scope does not hold lock '{name}'. Call RunAndHoldAsync first.");
 
     public void ThrowIfLost() => Scope.ThrowIfLost();
 
-    public async Task RunAndHoldAsync(
-        LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout, CancellationToken cancellationToken)
+    public Task RunAndHoldAsync(
+        LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout, CancellationToken cancellationToken) =>
+        RunAsync(request, work, timeout, blocking: false, cancellationToken);
+
+    public void RunAndHold(LockRequest request, Action<CancellationToken> work, TimeSpan? timeout, CancellationToken cancellationToken)
+    {
+        ArgumentNullException.ThrowIfNull(work);
+        RunAsync(request, Run, timeout, blocking: true, cancellationToken).GetAwaiter().GetResult();
+
+        Task Run(CancellationToken stop)
+        {
+            work(stop);
+            return Task.CompletedTask;
+        }
+    }
+
+    // If blocking, this method never yields.
+    private async Task RunAsync(
+        LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout, bool blocking, CancellationToken cancellationToken)
     {
         ArgumentNullException.ThrowIfNull(request);
         ArgumentNullException.ThrowIfNull(work);
         request.Validate();
-        if (!request.Reentrant)
-        {
-            throw new LockUsageException($"Lock '{request}' sets Reentrant = false, but a scope always re-enters its locks.")
-            {
-                LockName = request.ToString(),
-            };
-        }
-        var wait = new LockWait(provider, request, DurationRange.Wait.Check(timeout, nameof(timeout)), cancellationToken);
+        timeout = DurationRange.Wait.Check(timeout, nameof(timeout)) ?? request.DefaultTimeout;
+        var wait = new LockWait(provider, request, timeout, blocking, cancellationToken);
         var scope = Scope;
         scope.Enter();
         // No ConfigureAwait(false): the work runs in the caller's synchronization context.
         var locks = await scope.AcquireAsync(wait, request.NameArray) ?? throw UnitOfWork.CreateEndedException();
         var turns = new Stack<Turn?>();
+        List<KeptLock> firstUses = [];
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(
             [cancellationToken, .. locks.Select(held => held.Handle.LostToken)]);
         try
@@ -48,6 +60,9 @@ internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? service
             {
                 turns.Push(await held.WaitForTurnAsync(wait));
                 turns.Peek()?.JoinFlow();
+                if (!held.HasWork)
+                    firstUses.Add(held);
+                held.BeginWork(scope);
             }
             ThrowIfOneIsLost(cause: null);
             cancellationToken.ThrowIfCancellationRequested();
@@ -61,9 +76,10 @@ internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? service
         }
         finally
         {
+            firstUses.ForEach(held => held.EndFirstWork());
             foreach (var turn in turns)
                 turn?.End();
-            await KeptLock.ReleaseAllAsync(locks).ConfigureAwait(false);
+            await KeptLock.ReleaseAllAsync(locks, blocking).ConfigureAwait(false);
         }
 
         void ThrowIfOneIsLost(Exception? cause)

@@ -2,27 +2,35 @@ namespace Pawl;
 
 /// <summary>The locks that last until a request or a dependency-injection scope ends. Thread-safe.</summary>
 /// <remarks>
-/// A hold joins only the flow of the method that awaited it, so that method's callers would wait for their own lock.
-/// A scope begins further out, and lets all code inside it re-enter, one task at a time.
+/// <list type="number">
+/// <item>All code of a unit re-enters its locks, one task at a time.</item>
+/// <item>Once a unit has worked under a lock, no other unit gets that lock until the first has ended.</item>
+/// <item>
+/// The request may commit the work of a scope that was created inside it. So the request acquires that scope's locks,
+/// and lends them for the scope's lifetime. With <c>Reentrant = false</c>, the scope acquires them itself.
+/// </item>
+/// </list>
 /// </remarks>
-/// <param name="outer">
-/// The request in which this scope was created. Either of them may commit, so a lock lasts until both have ended.
-/// </param>
+/// <param name="outer">The request in which this scope was created, if any.</param>
 internal class UnitOfWork(UnitOfWork? outer)
 {
-    private static readonly AsyncLocal<UnitOfWork?> Current = new();
+    private static readonly AsyncLocal<UnitOfWork?> Ambient = new();
 
     // Changed only under a lock on Sync.
     private volatile KeptLock[] locks = []; // newest first
     private volatile bool ended;
     private List<(string[] Names, Task Done)>? acquiring;
     private CancellationTokenSource? lost;
+    private TaskCompletionSource? end;
+
+    /// <summary>The unit whose work the caller's flow is running.</summary>
+    public static UnitOfWork? Current => Ambient.Value;
 
     /// <summary>The reentrant turns of the caller's scope, newest first. Some may have ended.</summary>
-    public static Turn[] CurrentTurns => Current.Value?.Turns ?? [];
+    public static Turn[] CurrentTurns => Current?.Turns ?? [];
 
     /// <summary>The scope of the request that started the caller's flow. It may have ended.</summary>
-    public static UnitOfWork? CurrentRequest => Current.Value?.Request;
+    public static UnitOfWork? CurrentRequest => Current?.Request;
 
     public bool HasEnded => ended;
 
@@ -47,17 +55,22 @@ internal class UnitOfWork(UnitOfWork? outer)
 
     protected virtual UnitOfWork? Request => outer;
 
-    /// <summary>Whether the locks of an inner scope must also last until this one ends.</summary>
-    protected virtual bool CoversInnerScopes => false;
-
     private Turn[] Turns => locks.Length == 0 && outer is null ? []
         : [.. locks.Where(held => held.IsReentrant).Select(held => held.Turn!), .. outer?.Turns ?? []];
 
     public static ObjectDisposedException CreateEndedException() => new(nameof(IScopedLocks),
         "Its request or scope has ended. Work that continues in the background needs a scope of its own.");
 
+    public static LockBusyException CreateNotLentException(LockRequest request) =>
+        new($"Lock '{request}' is busy: its own request or job holds it, and may not have committed yet. Another scope gets"
+            + " the lock only after that request or job has ended. Do this work in the holder's scope, or do not await it.")
+        {
+            LockName = request.ToString(),
+            IsHeldByCaller = true,
+        };
+
     /// <summary>Makes this the scope of the caller's flow.</summary>
-    public void Enter() => Current.Value = this;
+    public void Enter() => Ambient.Value = this;
 
     /// <summary>Whether these are the services of this request.</summary>
     public virtual bool Owns(ScopeLifetime services) => false;
@@ -105,7 +118,7 @@ internal class UnitOfWork(UnitOfWork? outer)
                     return covering;
                 }
                 // In the store, the second of two parallel tasks would wait for the end of its own scope.
-                // The same goes for a turn in a lock of the request, which covers all names of that lock.
+                // A turn in a request's lock covers all of its names, so the task claims all of them.
                 claimed = [.. missing.SelectMany(name => outer?.Find(wait.Provider, name)?.Request.NameArray ?? [name])];
                 acquiring ??= [];
                 earlier = acquiring.Find(other => other.Names.Intersect(claimed).Any()).Done;
@@ -114,12 +127,10 @@ internal class UnitOfWork(UnitOfWork? outer)
             }
             try
             {
-                var step = earlier?.WaitAsync(wait.Remaining, wait.CancellationToken) ?? AcquireMissingAsync(wait, missing, granted);
-                await step.ConfigureAwait(false);
-            }
-            catch (TimeoutException) when (earlier is not null)
-            {
-                throw wait.CreateBusyException();
+                if (earlier is null)
+                    await AcquireMissingAsync(wait, missing, granted).ConfigureAwait(false);
+                else if (!await wait.UntilAsync(earlier).ConfigureAwait(false))
+                    throw wait.CreateBusyException();
             }
             finally
             {
@@ -136,17 +147,19 @@ internal class UnitOfWork(UnitOfWork? outer)
         KeptLock[] held;
         lock (Sync)
             (held, locks, ended) = (locks, [], true);
-        return KeptLock.ReleaseAllAsync(held, blocking);
+        var released = KeptLock.ReleaseAllAsync(held, blocking);
+        end?.TrySetResult();
+        return released;
     }
 
     /// <summary>Takes over the caller's reference. If the scope has ended, that releases the lock.</summary>
-    protected Task AddAsync(KeptLock held)
+    protected Task AddAsync(KeptLock held, bool blocking = false)
     {
         CancellationTokenSource? source;
         lock (Sync)
         {
             if (ended)
-                return KeptLock.ReleaseAllAsync([held]);
+                return KeptLock.ReleaseAllAsync([held], blocking);
             (locks, source) = ([held, .. locks], lost);
         }
         if (source is not null)
@@ -154,8 +167,11 @@ internal class UnitOfWork(UnitOfWork? outer)
         return Task.CompletedTask;
     }
 
-    protected virtual async Task<ILockHandle> AcquireFromStoreAsync(LockWait wait, LockRequest request) =>
-        await wait.Provider.AcquireAsync(request, wait.Remaining, wait.CancellationToken).ConfigureAwait(false);
+    /// <summary>Whether this lock of an inner scope must also last until this unit ends.</summary>
+    protected virtual bool Covers(LockRequest request) => false;
+
+    protected virtual async Task<KeptLock> AcquireFromStoreAsync(LockWait wait, LockRequest request) =>
+        new(wait.Provider, request, await wait.AcquireAsync(request).ConfigureAwait(false));
 
     private static void CancelAtLoss(KeptLock held, CancellationTokenSource source) =>
         held.Handle.LostToken.UnsafeRegister(static source => ((CancellationTokenSource)source!).Cancel(), source);
@@ -167,37 +183,64 @@ internal class UnitOfWork(UnitOfWork? outer)
             : throw new LockUsageException($"The scope already holds lock '{name}' with another Limit.") { LockName = name };
     }
 
+    private Task WhenEnded()
+    {
+        lock (Sync)
+            return ended ? Task.CompletedTask : (end ??= new(TaskCreationOptions.RunContinuationsAsynchronously)).Task;
+    }
+
+    /// <summary>Makes one attempt. The caller repeats it while names are missing.</summary>
     private async Task AcquireMissingAsync(LockWait wait, string[] names, List<KeptLock>? granted)
     {
-        if (outer is { CoversInnerScopes: true })
+        var request = wait.Request.WithNames(names);
+        var isWithheld = names.Any(name => outer?.Find(wait.Provider, name)?.CanLendTo(request) == false);
+        // Waiting in the store could keep the other names from the request, which may still need them.
+        // A semaphore may have another permit, and an explicit owner may re-enter.
+        if (isWithheld && request is { Limit: null, Owner: null })
         {
-            await AcquireThroughAsync(outer, wait, names).ConfigureAwait(false);
+            if (!await wait.UntilAsync(outer!.WhenEnded()).ConfigureAwait(false))
+                throw CreateNotLentException(request);
             return;
         }
-        var request = wait.Request.WithNames(names);
-        var held = new KeptLock(wait.Provider, request, await AcquireFromStoreAsync(wait, request).ConfigureAwait(false));
+        if (!isWithheld && request.Reentrant && outer?.Covers(request) == true)
+        {
+            await BorrowAsync(outer, wait, names).ConfigureAwait(false);
+            return;
+        }
+        var held = await AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
         if (granted is not null)
         {
             held.AddReference();
             granted.Add(held);
         }
-        await AddAsync(held).ConfigureAwait(false);
+        await AddAsync(held, wait.Blocking).ConfigureAwait(false);
     }
 
     /// <summary>If the request ends meanwhile, this scope keeps the grant. A minimum hold would refuse a second one.</summary>
-    private async Task AcquireThroughAsync(UnitOfWork request, LockWait wait, string[] names)
+    private async Task BorrowAsync(UnitOfWork request, LockWait wait, string[] names)
     {
-        List<KeptLock> granted = [];
+        List<KeptLock> granted = [], borrowed = [];
         KeptLock[]? shared = null;
         try
         {
             shared = await request.AcquireAsync(wait, names, granted).ConfigureAwait(false);
             foreach (var held in shared ?? [.. granted])
-                await AddAsync(await held.ShareAsync(wait).ConfigureAwait(false)).ConfigureAwait(false);
+            {
+                if (!held.CanLendTo(wait.Request))
+                    return;
+                borrowed.Add(await held.LendAsync(wait, request).ConfigureAwait(false));
+                if (!held.CanLendTo(wait.Request)) // the request has had its turn first
+                    return;
+            }
+            foreach (var held in borrowed)
+            {
+                held.AddReference();
+                await AddAsync(held, wait.Blocking).ConfigureAwait(false);
+            }
         }
         finally
         {
-            await KeptLock.ReleaseAllAsync([.. shared ?? [], .. granted]).ConfigureAwait(false);
+            await KeptLock.ReleaseAllAsync([.. borrowed, .. shared ?? [], .. granted], wait.Blocking).ConfigureAwait(false);
         }
     }
 }

@@ -1,0 +1,15 @@
+using Microsoft.AspNetCore.Http;
+
+namespace Pawl.AspNetCore;
+
+/// <summary>Changes pawl's error replies. Set it with <c>services.Configure&lt;LockReplyOptions&gt;(...)</c>.</summary>
+public sealed class LockReplyOptions
+{
+    /// <summary>Writes the reply in the application's own format, in place of problem details.</summary>
+    /// <remarks>
+    /// It is called for a refused request, and for a lock exception that the application does not handle. The status
+    /// and <c>Retry-After</c> are already set, and can be changed. To send the problem details after all, call
+    /// <see cref="LockProblem.ExecuteAsync"/>. Requests call it concurrently.
+    /// </remarks>
+    public Func<HttpContext, LockProblem, Task>? OnRejected { get; set; }
+}

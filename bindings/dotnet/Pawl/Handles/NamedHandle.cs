@@ -1,0 +1,21 @@
+namespace Pawl;
+
+/// <summary>Shows a multi-key lock with the fencing token of one chosen name, instead of that of its first name.</summary>
+internal sealed class NamedHandle(ILockHandle whole, string name) : ILockHandle
+{
+    public ILockHandle Whole => whole;
+    public string Name => name;
+    public long FencingToken { get; } = whole.GetFencingToken(name);
+    public CancellationToken LostToken => whole.LostToken;
+    public bool IsHeld => whole.IsHeld;
+    public TimeSpan Remaining => whole.Remaining;
+    public LockOwner Owner => whole.Owner;
+    public int HoldCount => whole.HoldCount;
+    public TimeSpan Lease => whole.Lease;
+
+    public long GetFencingToken(string name) => whole.GetFencingToken(name);
+    public void ThrowIfLost() => whole.ThrowIfLost();
+    public Task ExtendAsync(TimeSpan lease) => whole.ExtendAsync(lease);
+    public void Dispose() => whole.Dispose();
+    public ValueTask DisposeAsync() => whole.DisposeAsync();
+}

@@ -1,0 +1,38 @@
+// Re-entry in an application for .NET 11. test_dotnet.py compiles it with and without runtime async.
+using System;
+using System.Linq;
+using System.Threading;
+using System.Threading.Tasks;
+using Pawl;
+
+using var locks = new LockProvider("memory://", new() { WaitTimeout = TimeSpan.FromSeconds(20) });
+var inside = 0;
+await Task.WhenAll(Enumerable.Range(0, 20).Select(_ => OuterAsync()));
+
+// A method that has its lock before it first suspends must not lend that lock to its caller.
+var granted = locks.AcquireAsync("k");
+await granted.AsTask();
+await using (await ReceiveAsync(granted))
+{
+    if (await locks.TryAcquireAsync("k", TimeSpan.FromMilliseconds(50)) is not null)
+        throw new InvalidOperationException("The caller has re-entered.");
+}
+Console.WriteLine(((Delegate)OuterAsync).Method.MethodImplementationFlags);
+
+async Task OuterAsync()
+{
+    await using var handle = await locks.AcquireAsync("k");
+    await Task.WhenAll(InnerAsync(), InnerAsync());
+}
+
+async Task InnerAsync()
+{
+    await using var handle = await locks.AcquireAsync("k").ConfigureAwait(false);
+    using var deeper = locks.Acquire("k");
+    if (Interlocked.Increment(ref inside) > 1)
+        throw new InvalidOperationException("Siblings overlap.");
+    await Task.Delay(2);
+    Interlocked.Decrement(ref inside);
+}
+
+static async Task<ILockHandle> ReceiveAsync(PendingLock<ILockHandle> pending) => await pending;
