@@ -26,10 +26,9 @@ TOP = Path(__file__).resolve().parents[2]
 IMPORT_PATH = [str(TOP / "tests/lib"), str(TOP / "bindings/python")]
 sys.path += IMPORT_PATH
 
-import compare_client  # noqa: E402
 import stalls  # noqa: E402
 from cases import BUILD, DIES_WITH_PARENT, await_true, skip_unless_permitted  # noqa: E402
-from compare_client import NEW_CLIENT_WAIT_S, RECIPE, Record  # noqa: E402
+from compare_record import NEW_CLIENT_WAIT_S, RECIPE, Record  # noqa: E402
 from network import FIRST_GROUP, PROBE, UNSHARE, Network, mark_connections, nft  # noqa: E402
 from proxy import Proxy  # noqa: E402
 from stores.base import Member  # noqa: E402
@@ -236,7 +235,7 @@ class Trial(contextlib.ExitStack):
     def spawn(self, role, number):
         arguments = [self.store_name, self.store.url, self.folder, role, number]
         client = Member(
-            [sys.executable, compare_client.__file__, *arguments],
+            [sys.executable, TOP / "tests/faults/compare_client.py", *arguments],
             self.folder / f"{role}{number}.log",
             lambda: len(self.grants("long")) > number,
             {"PYTHONPATH": ":".join(IMPORT_PATH), "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0"},

@@ -16,27 +16,13 @@ import time
 import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import NamedTuple
 
 import pawl
 import resp
+from compare_record import NEW_CLIENT_WAIT_S, RECIPE, Record
 
-RECIPE = "setnx"
 HOT_WORK_S = 0.005
 CHECK_INTERVAL_S = 0.1
-NEW_CLIENT_WAIT_S = 60
-
-
-class Record(NamedTuple):
-    """outcome: "granted", and later "done" or "aborted" with the times of the work; "timeout" if
-    the lock stayed busy; "error" for any other failed acquire or release."""
-
-    workload: str
-    name: str
-    outcome: str
-    start: float
-    end: float
-    message: str
 
 
 class Recipe:

@@ -1,0 +1,54 @@
+"""A selection of the comparison with SET NX, and its rules. ./dev compare runs all of it."""
+
+import os
+import subprocess
+import sys
+
+import compare
+import pytest
+
+from cases import DIES_WITH_PARENT, skip_unless_permitted
+
+HARMLESS = {"overlaps": 0, "aborted": 0, "during": {"hot": 9}, "after": {"hot": 9}, "new": None}
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(400)
+@pytest.mark.xdist_group("faults1")  # see test_short_runs.py
+@pytest.mark.skipif("PAWL_SANITIZE" in os.environ, reason="Python cannot load that library")
+@pytest.mark.parametrize(
+    "events, stores",
+    [
+        ("slow:1.3", ",".join(compare.STORES)),
+        ("freeze:2,stall:2", "redis,cluster"),
+        ("blackout:5,reset", "sentinel"),
+    ],
+    ids=["slow", "pauses", "network"],
+)
+def test_pawl_does_no_harm_where_the_recipe_does_none(events, stores):
+    if compare.needs_network(events):
+        skip_unless_permitted(*compare.PROBE)
+    command = [sys.executable, compare.__file__, "--event", events, "--store", stores]
+    subprocess.run(DIES_WITH_PARENT + command, check=True)
+
+
+@pytest.mark.parametrize(
+    "change, harm",
+    [
+        ({"overlaps": 1}, compare.OVERLAP),
+        ({"aborted": 1}, compare.ABORT),
+        ({"during": {"hot": 0}}, compare.OUTAGE),
+        ({"after": {"hot": 0, "unique": 9}}, compare.NO_RECOVERY),
+        ({"new": 1}, compare.NEW_CLIENT),
+    ],
+)
+def test_harm_counts_unless_the_recipe_does_it_too(change, harm):
+    counts = HARMLESS | change
+    assert compare.judge("redis", "slow:1.3", counts, HARMLESS) == {harm: None}
+    assert compare.judge("redis", "slow:1.3", counts, counts) == {}
+
+
+def test_work_overlaps_only_under_the_same_lock():
+    work = [("a", "done", 1, 2), ("a", "done", 3, 4), ("a", "aborted", 0, 5), ("b", "done", 0, 9)]
+    work += [("a", "timeout", 4, 4), ("a", "done", 5, 6)]
+    assert compare.count_overlaps([compare.Record("hot", *each, "") for each in work]) == 2
