@@ -31,7 +31,8 @@
 /* A multi-key lock keeps its place for this long while it acquires its earlier names. Their server
  * may be down, which must not stop this name. */
 #define PLACE_KEPT_NS (200 * PAWLI_NS_PER_MS)
-/* A timeout is "busy" only after a reply within this time, as for a waiter in the store. */
+/* A timeout is "busy" only after a reply within this time and two round trips, as for a waiter in
+ * the store. */
 #define BUSY_TRUSTED_NS (PAWLI_PROBE_NS + PAWLI_STALLED_NS)
 
 /* A probe reads the lock's holders on behalf of all deferred waiters. It tells a busy lock from an
@@ -72,6 +73,8 @@ struct pawli_local_queue {
     bool has_new_owner, has_imported_owner;
     int n_inconclusive; /* probes that needed a reply, since busy_ns */
     int64_t probe_sent_ns;
+    int64_t round_trip_ns; /* of the last probe that needed a reply, or 0 */
+    bool seems_slow;       /* the last acquire that found the lock busy took long, or was retried */
     int64_t holders_read_ns; /* when the last successful probe was sent */
 };
 
@@ -148,6 +151,9 @@ static struct pawli_admission *next_to_admit(const struct pawli_local_queue *que
 /* When the waiters need a new reply, to know whether the lock is still busy. */
 static int64_t reply_due_ns(const struct pawli_local_queue *queue)
 {
+    /* A probe just before the first timeout would get its reply too late to show the round trip. */
+    if (queue->seems_slow && queue->round_trip_ns == 0)
+        return 0;
     if (queue->n_near_timeout == 0)
         return PAWLI_NEVER;
     return pawli_list_empty(&queue->overdue) ? queue->busy_ns + PROBE_INTERVAL_NS : 0;
@@ -246,6 +252,8 @@ static void on_probed(struct pawli_query *probe, int result, const char *detail)
         queue->has_new_owner = queue->by_owner.n > 0;
     } else {
         queue->holders_read_ns = queue->probe_sent_ns;
+        if (probe->needs_reply)
+            queue->round_trip_ns = MAX(pawli_boot_ns() - queue->probe_sent_ns, 1);
     }
     if (result == 0)
         mark_waiters_of_holders(queue, probe->info);
@@ -267,7 +275,7 @@ static void send_probe(struct pawli_local_queue *queue)
     queue->probe_sent_ns = pawli_boot_ns();
     queue->probe = (struct pawli_query){ .kind = PAWLI_QUERY_HOLDERS,
                                          .name = queue->name,
-                                         .needs_reply = reply_due_ns(queue) <= queue->probe_sent_ns,
+                                         .needs_reply = reply_due_ns(queue) != PAWLI_NEVER,
                                          .done = on_probed };
     queue->n_inconclusive += queue->probe.needs_reply;
     rc = queue->client->backend->query(queue->client->store, &queue->probe);
@@ -306,7 +314,8 @@ static bool is_still_busy(const struct pawli_admission *waiter)
 {
     const struct pawli_local_queue *queue = waiter->queue;
 
-    if (found_busy(waiter) && pawli_boot_ns() - queue->busy_ns <= BUSY_TRUSTED_NS)
+    if (found_busy(waiter) &&
+        pawli_boot_ns() - queue->busy_ns <= BUSY_TRUSTED_NS + 2 * queue->round_trip_ns)
         return true;
     return queue->is_contended && is_no_reentry(waiter) && !was_store_asked(waiter);
 }
@@ -526,6 +535,7 @@ void pawli_admission_set_blocked(struct pawli_admission *waiter)
     waiter->queue->n_blocked++;
     waiter->queue->is_contended = true;
     record_busy(waiter->queue);
+    waiter->queue->seems_slow = waiter->queue->busy_ns - waiter->admitted_ns > PAWLI_STALLED_NS;
     schedule(waiter->queue);
 }
 
@@ -574,7 +584,10 @@ void pawli_admission_leave(struct pawli_admission *waiter, int result, const cha
 
     if (waiter->state == PAWLI_ADMISSION_NONE)
         return;
-    if (result == PAWL_EBUSY || result == PAWL_ECANCELED)
+    /* If the crowd slows the store down, its timeouts become errors. They must count too, or
+     * overload control would switch itself off when it is needed most. */
+    if (result == PAWL_EBUSY || result == PAWL_ECANCELED ||
+        (result < 0 && pawli_boot_ns() >= waiter->hold->deadline_ns))
         record_give_up(queue, waiter);
     if (waiter->state == PAWLI_ADMISSION_IN_STORE && queue->refs > 1)
         record_store_result(queue, waiter, result, detail);

@@ -1143,6 +1143,21 @@ static void overloaded_lock_keeps_serving(void **state)
         check_sale(&sales[i], i % 2 == 1);
 }
 
+static void timeouts_that_are_errors_keep_the_stores_queue_short(void **state)
+{
+    int n_in_store = 0;
+
+    (void)state;
+    start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS });
+    world.clients[0].write_error = PAWL_EPARTIAL;
+    (void)run_sale(&(struct sale){ 0 }, 20 * MS, 3 * SALE_WAIT_NS);
+    FOR_EACH (struct job, job, &jobs, link)
+        n_in_store += job->state == ACQUIRING && !is_deferred(job);
+    assert_int_equal(n_in_store, 1);
+    world.clients[0].write_error = 0;
+    stop();
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -1172,6 +1187,7 @@ int main(void)
         cmocka_unit_test(cost_of_a_grant_does_not_grow_with_the_queue),
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
         cmocka_unit_test(overloaded_lock_keeps_serving),
+        cmocka_unit_test(timeouts_that_are_errors_keep_the_stores_queue_short),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
