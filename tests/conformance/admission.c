@@ -212,6 +212,18 @@ TEST(load_readers_of_a_free_lock_are_not_busy_after_the_shortest_wait)
     expect_all_hold_at_once(in_mode(PAWL_MODE_SHARED, 0, waiting_for(1, NULL)), 400);
 }
 
+/* A client that polls does not know yet that its first reader has got the lock. */
+TEST(reader_behind_a_waiting_reader_is_not_busy_after_the_release)
+{
+    REQUIRE(PAWL_CAP_SHARED);
+    struct pawl_lock *lock = acquire(client_b, options_for(NULL));
+    enqueue(&others[0], client_a, in_mode(PAWL_MODE_SHARED, 0, options_for(NULL)));
+    ALWAYS(400, !waiter_is_done(&others[0]));
+    EXPECT(release(lock), PAWL_OK);
+    EXPECT(release(acquire(client_a, in_mode(PAWL_MODE_SHARED, 0, waiting_for(1, NULL)))), PAWL_OK);
+    expect_grant_and_release(&others[0]);
+}
+
 /* ---- Re-entry ---- */
 
 TEST(reentry_through_the_store_does_not_wait_behind_a_crowd)

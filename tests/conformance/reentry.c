@@ -46,6 +46,26 @@ TEST(reentry_does_not_wait_behind_a_waiter)
     expect_grant_and_release(&waiter);
 }
 
+/* A store may report a handoff only to the next holder, so client_b has an old view of the queue.
+ */
+TEST(reentry_from_a_client_with_another_waiter_is_not_busy_after_a_handoff)
+{
+    struct pawl_lock_options briefly = options_for(owner);
+    struct waiter next, unrelated;
+
+    REQUIRE(PAWL_CAP_FIFO);
+    REQUIRE(PAWL_CAP_SHARED_OWNER);
+    struct pawl_lock *lock = acquire(client_a, options_for(NULL));
+    enqueue(&next, client_a, options_for(owner));
+    enqueue(&unrelated, client_b, options_for(NULL));
+    EXPECT(release(lock), PAWL_OK);
+    EXPECT(waiter_result(&next), PAWL_OK);
+    briefly.wait_ms = 1;
+    EXPECT(release(acquire(client_b, briefly)), PAWL_STILL_HELD);
+    EXPECT(release(next.lock), PAWL_OK);
+    expect_grant_and_release(&unrelated);
+}
+
 TEST(reentry_from_another_client_works_or_is_refused)
 {
     struct pawl_lock *lock = acquire(client_a, options_for(owner));

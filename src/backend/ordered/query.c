@@ -209,7 +209,9 @@ static void on_holders_reply(struct pawli_ordered_request *request, int result, 
 
 static void query_holders(struct query *q)
 {
-    q->request = (struct pawli_ordered_request){ .name = q->query->name, .done = on_holders_reply };
+    q->request = (struct pawli_ordered_request){ .name = q->query->name,
+                                                 .only_holders = true,
+                                                 .done = on_holders_reply };
     if (q->store->transport->reports_grants) {
         /* Such a store lists only the front of a queue. That is cheap, but the view is incomplete.
          */

@@ -268,8 +268,10 @@ static void transition(struct contender *c, enum event event)
         pawli_view_remove_waiter(c->view, &c->waiter);
     else if (!is_waiter(old) && is_waiter(c->state))
         pawli_view_add_waiter(c->view, &c->waiter);
-    if (event == AT_FRONT)
+    if (event == AT_FRONT) {
         c->token = (uint64_t)c->entry.created + c->view->token_offset;
+        c->request.holds_lock = true;
+    }
     if (event == MISSING && c->entry.created != 0) {
         /* A store can keep an entry in its place after it has ended, as PostgreSQL does for an open
          * transaction. If the view dropped it, this client's next waiter would be granted early. */
@@ -321,7 +323,7 @@ static void time_out(struct contender *c, struct hold *h)
                                         .error = c->error,
                                         .pending_since_ns = PAWLI_NEVER,
                                         .round_trip_ns = c->store->round_trip_ns };
-    const char *detail = c->error != 0 ? c->detail : NULL;
+    const char *detail = c->error != 0 ? c->detail : c->store->no_reply_detail;
 
     if (has_request(c))
         status.pending_since_ns = MAX(c->attempt.sent_ns, c->store->replied_ns);
@@ -508,6 +510,12 @@ static int find_conflict(const struct contender *c, const struct hold *h,
     return 0;
 }
 
+/* Whether the contender's own list will decide its position, which the view may have wrong. */
+static bool awaits_list(const struct contender *c)
+{
+    return c->must_list || (has_request(c) && c->request.lists);
+}
+
 static void on_waiter_event(struct pawli_waiter *waiter, enum pawli_waiter_event event)
 {
     struct contender *c = PAWLI_CONTAINER(waiter, struct contender, waiter);
@@ -517,7 +525,7 @@ static void on_waiter_event(struct pawli_waiter *waiter, enum pawli_waiter_event
         transition(c, AT_FRONT);
     } else if (event == PAWLI_WAITER_MUST_LIST) {
         c->must_list = true;
-    } else {
+    } else if (!awaits_list(c)) {
         size_t n_ahead = pawli_find_entry(view->entries, view->n_entries, &c->entry);
 
         transition(c, BEHIND);
@@ -594,7 +602,7 @@ static void apply_list(struct contender *c)
 
 static int apply_entry(struct contender *c, const struct pawli_entry *entry)
 {
-    bool same_session;
+    bool is_new = entry->created != c->entry.created, same_session;
     char *value;
 
     if (entry->created == 0 || entry->created != c->entry.created)
@@ -616,6 +624,12 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
         c->promised_ns = MAX(c->promised_ns, pawli_boot_ns() + c->record.ttl_ms * PAWLI_NS_PER_MS);
     check_overdue(c, entry);
     transition(c, FOUND);
+    /* An entry that another process of the owner has created is not at the end of the queue. It may
+     * hold the lock, although the view still has the previous holder ahead of it. */
+    if (is_new && !c->request.lists) {
+        FOR_EACH_HOLD (h, c)
+            c->must_list |= h->state == ACQUIRING && !pawli_record_has_hold(&c->record, h->base.id);
+    }
     return 0;
 }
 
@@ -901,11 +915,14 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
         .value = attempt->value,
         .lease_ms = lease_ms,
         .renews = purpose == RENEW,
+        .holds_lock = c->token != 0,
         .may_share_lease = may_share_lease(c, purpose, lease_ms),
         .promised_ns = c->promised_ns,
         .lists = op == PAWLI_ORDERED_LIST,
         .done = on_reply,
     };
+    if (attempt->hold != NULL && attempt->hold->state != RELEASING && op != PAWLI_ORDERED_UPDATE)
+        request->timeout_ns = attempt->hold->base.deadline_ns;
     if (op == PAWLI_ORDERED_CREATE) {
         request->entry.mode = attempt->hold->base.mode;
         request->entry.limit = attempt->hold->base.limit;
@@ -1355,7 +1372,8 @@ int pawli_ordered_acquire(struct pawli_store *store, struct pawli_hold *hold)
     h->contender = c;
     h->since_ns = pawli_boot_ns();
     pawli_list_append(&c->holds, &h->link);
-    c->must_list |= hold->try_once;
+    /* The owner's waiting entry may have got the lock since the view was last updated. */
+    c->must_list |= hold->try_once || is_waiter(c->state);
     /* An old copy cannot cause a wrong grant, because the write that adds the hold compares
      * versions. But a closed entry or another mode refuses the hold without a write, although the
      * entry may be gone by now. So read it first. */

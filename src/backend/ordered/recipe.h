@@ -82,7 +82,11 @@ struct pawli_ordered_request {
     struct pawli_entry entry;
     const char *value;
     int64_t lease_ms;
-    bool renews; /* the UPDATE renews a granted hold, so it cannot lead to a grant */
+    bool renews;     /* the UPDATE renews a granted hold, so it cannot lead to a grant */
+    bool holds_lock; /* waiters depend on this request. It can become true before done. */
+    /* The wait timeout of the acquire that a CREATE queues or a REMOVE withdraws; otherwise 0. Near
+     * that time the store may delete the entry, if it is unchanged and has never held the lock. */
+    int64_t timeout_ns;
     /* The entry may get a lease that began shortly before: see pawli_ordered_can_share_lease(). */
     bool may_share_lease;
     int64_t promised_ns; /* no handle of the entry has a later deadline */
@@ -92,6 +96,7 @@ struct pawli_ordered_request {
     bool may_lag;      /* it need only reflect the writes to `entry` */
     bool knows_offset; /* token_offset is set already */
     bool for_reader;   /* otherwise a downgrade of the first entry does not matter either */
+    bool only_holders; /* no grant rests on it, and it may omit the waiters */
     bool details;      /* all members of the entries, except remaining_ms */
     bool inspect;      /* also remaining_ms, of the first PAWL_INFO_LIST_MAX holders */
 
@@ -175,6 +180,7 @@ struct pawli_ordered_store {
     /* Kept up to date by the transport. See pawli_backend.status. */
     int status;
     const char *detail;
+    const char *no_reply_detail; /* a likely cause if an acquire times out unanswered, or NULL */
     struct pawli_store_stats stats;
 
     /* Read by the transport. */

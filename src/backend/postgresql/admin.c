@@ -392,8 +392,10 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     if (s.statement.is_trusted)
         pawli_report_no_login(report);
     if (s.statement.has_pooler)
-        pawli_report_add(report, PAWL_SEVERITY_INFO, "pooler", NULL,
-                         N_("the connection goes through a pooler, so waiters poll"));
+        pawli_report_add(
+            report, PAWL_SEVERITY_WARN, "pooler",
+            N_("give pawl a direct address or a pool of its own; if it has one, ignore this warning"),
+            N_("the connection goes through a pooler: locking inside transactions deadlocks a pool that pawl shares with them"));
 
     /* A second session runs the other queries, so that the first keeps its rows. */
     other = (struct session){ .admin = admin, .recovery_period_ms = s.recovery_period_ms };

@@ -23,6 +23,7 @@
 #include "backend/postgresql/sql.h"
 #include "backend/postgresql/store.h"
 #include "backend/url.h"
+#include "core/backoff.h"
 #include "core/lock_name.h"
 #include "core/result.h"
 #include "net/loop.h"
@@ -38,9 +39,13 @@
 /* Each name takes an advisory lock, and max_locks_per_transaction is 64 by default. */
 #define BATCH_MAX 64
 #define DEFAULT_RECOVERY_PERIOD_MS 30000
+#define BACKOFF_MIN_MS 20
+#define BACKOFF_MAX_MS 500
 #define POLL_MIN_NS (PAWLI_NS_PER_MS / 2)
 #define POLL_MAX_NS (100 * PAWLI_NS_PER_MS)
 #define INVALID_REPLY "the reply of pawl.run_v1 is invalid; run `pawl init` to repair the schema"
+#define POOLER_NOTICE                                                                              \
+    "PostgreSQL is behind a pooler; make sure that pawl has a pool of its own, because locking inside transactions deadlocks a pool that pawl shares with them"
 #define UNLISTEN_DELAY_MS 1000
 
 static struct pawli_pg_store *store_of(struct pawli_pg_connection *c)
@@ -73,6 +78,7 @@ static void fail_unsent(struct pawli_pg_store *store, int error, const char *det
            NULL)
         statement->job.finish(&statement->job, error, detail);
     pawli_list_splice(&store->queued, &store->renewals);
+    pawli_list_splice(&store->queued, &store->deferred);
     fail_requests(&store->queued, error, detail);
 }
 
@@ -224,44 +230,76 @@ static void refuse_after_promotion(const struct pawli_pg_store *store,
     request->done(request, PAWL_ENOTREADY, detail);
 }
 
-/* A request whose name was busy goes behind those for other names, which must not wait for it. */
+/* One request that gets through does not show that the crowd has gone, so the delay starts from its
+ * minimum only after a quiet time. */
+static void start_backoff(struct pawli_pg_store *store)
+{
+    int64_t now_ns = pawli_boot_ns();
+
+    if (now_ns - store->retry_ns > BACKOFF_MAX_MS * PAWLI_NS_PER_MS)
+        pawli_backoff_reset(&store->retry_backoff);
+    store->retry_ns = now_ns + pawli_backoff_next_ns(&store->retry_backoff);
+    pawli_loop_timer_set(store->ordered.env->loop, &store->retry_timer, store->retry_ns);
+}
+
+/* The server has not run the request, because other clients kept its name busy. If all of them sent
+ * their requests again at once, a server that is short of CPU would do nothing but refuse them. */
 static void defer(struct pawli_pg_store *store, struct pawli_ordered_request *request)
 {
-    const struct pawl_client_options *options = store->ordered.env->options;
+    const struct pawli_store_env *env = store->ordered.env;
 
     if (request->give_up_ns == 0)
         request->give_up_ns =
-            pawli_after_ns(options->connect_timeout_ms + options->command_timeout_ms);
-    if (pawli_boot_ns() < request->give_up_ns)
-        pawli_list_append(&store->deferred, &request->link);
-    else
+            pawli_after_ns(env->options->connect_timeout_ms + env->options->command_timeout_ms);
+    if (pawli_boot_ns() >= request->give_up_ns) {
         request->done(request, PAWL_ENOTREADY,
                       "other server processes keep this lock's queue busy; see pg_stat_activity");
+    } else {
+        pawli_list_append(&store->deferred, &request->link);
+        if (!pawli_timer_is_set(&store->retry_timer))
+            start_backoff(store);
+    }
 }
 
 static bool is_deferred(struct pawli_pg_store *store, const struct pawli_name *name)
 {
     FOR_EACH (struct pawli_ordered_request, request, &store->deferred, link) {
-        if (request->name == name)
+        if (pawli_name_equal(request->name, name))
             return true;
     }
     return false;
 }
 
-/* The requests for one name keep their order. */
-static void queue_deferred(struct pawli_pg_store *store)
+/* The queue waits for its holders, so their requests do not back off. But readers can be a crowd
+ * themselves, so only an exclusive holder also repeats a refused request at once. */
+static bool is_urgent(const struct pawli_ordered_request *request)
 {
-    struct pawli_list later;
+    return request->holds_lock &&
+           (request->entry.mode == PAWL_MODE_EXCLUSIVE || request->give_up_ns == 0);
+}
 
-    pawli_list_init(&later);
+/* The requests for a busy name keep their order, and go behind those for other names. They are sent
+ * together when the backoff ends, or when one of them is urgent. */
+static void sort_deferred(struct pawli_pg_store *store)
+{
+    bool is_due = !pawli_timer_is_set(&store->retry_timer);
+
     FOR_EACH_SAFE (struct pawli_ordered_request, request, &store->queued, link) {
-        if (is_deferred(store, request->name)) {
+        if (!request->only_holders && is_deferred(store, request->name)) {
             pawli_list_remove(&request->link);
-            pawli_list_append(&later, &request->link);
+            pawli_list_append(&store->deferred, &request->link);
         }
     }
-    pawli_list_splice(&store->queued, &store->deferred);
-    pawli_list_splice(&store->queued, &later);
+    FOR_EACH (struct pawli_ordered_request, request, &store->deferred, link)
+        is_due |= is_urgent(request);
+    if (is_due)
+        pawli_list_splice(&store->queued, &store->deferred);
+}
+
+/* The timer only wakes the loop, which calls flush(). */
+static void on_retry_timer(struct pawli_timer *timer)
+{
+    (void)timer;
 }
 
 static void finish_request(struct pawli_pg_store *store, struct pawli_ordered_request *request,
@@ -321,8 +359,6 @@ static void finish_batch(struct pawli_pg_store *store, const PGresult *rows)
         requeue(store);
     while ((request = pop_request(&store->running)) != NULL)
         finish_request(store, request, strsep(&lines, "\n"));
-    if (!pawli_list_empty(&store->deferred))
-        queue_deferred(store);
 }
 
 /* ---- Installing and repairing the schema ---- */
@@ -481,6 +517,9 @@ static void on_state(struct pawli_pg_connection *c, int result, const char *deta
     store->ordered.detail = detail;
     if (result == 0) {
         store->ordered.stats.connects++;
+        if (c->has_pooler && store->ordered.no_reply_detail == NULL)
+            store->ordered.env->log(store->ordered.env->arg, PAWL_LOG_WARN, POOLER_NOTICE);
+        store->ordered.no_reply_detail = c->has_pooler ? PAWLI_PG_POOLER_TIMEOUT : NULL;
         store->next_step = c->has_table ? PAWLI_PG_BATCH : PAWLI_PG_FIND_TABLE;
         /* The first batch shows whether held locks may have been lost, as in a promotion. */
         store->must_send = c->has_table && store->server.epoch != 0;
@@ -519,6 +558,7 @@ static void take_requests(struct pawli_pg_store *store)
 /* Returns false if out of memory. */
 static bool format_batch(struct pawli_pg_store *store)
 {
+    int64_t now_ns = pawli_boot_ns();
     bool ok;
 
     pawli_buf_clear(&store->text);
@@ -526,7 +566,8 @@ static bool format_batch(struct pawli_pg_store *store)
     FOR_EACH (struct pawli_ordered_request, request, &store->running, link) {
         ok = ok &&
              (&request->link == store->running.next || pawli_buf_append(&store->text, ",", 1)) &&
-             pawli_pg_format_request(&store->text, request, known_min_token(store, request->name));
+             pawli_pg_format_request(&store->text, request, known_min_token(store, request->name),
+                                     now_ns);
     }
     return ok && pawli_buf_append(&store->text, "}", sizeof "}");
 }
@@ -610,6 +651,8 @@ static void flush(struct pawli_store *base)
         wake(&store->ordered);
     if (store->connection.state != PAWLI_PG_IDLE)
         return;
+    if (!pawli_list_empty(&store->deferred))
+        sort_deferred(store);
     if (pawli_pg_connection_is_aborted(&store->connection)) {
         send_query(store, PAWLI_PG_CLEANUP, "ROLLBACK", 0, NULL);
     } else if (store->must_unlisten) {
@@ -655,6 +698,7 @@ static void postgresql_close(struct pawli_store *base)
 
     pawli_ordered_close(&store->ordered);
     pawli_loop_timer_clear(store->ordered.env->loop, &store->unlisten_timer);
+    pawli_loop_timer_clear(store->ordered.env->loop, &store->retry_timer);
     pawli_pg_connection_close(&store->connection);
     on_reply(&store->connection, PAWL_ECLOSED, NULL, NULL);
     fail_unsent(store, PAWL_ECLOSED, NULL);
@@ -682,6 +726,9 @@ static int postgresql_open(struct pawli_url *url, const struct pawli_store_env *
     store->ordered.base.max_lease_ms = period_ms;
     store->ordered.status = PAWLI_CONNECTING;
     store->unlisten_timer.fire = on_unlisten_timer;
+    store->retry_timer.fire = on_retry_timer;
+    pawli_backoff_init(&store->retry_backoff, BACKOFF_MIN_MS, BACKOFF_MAX_MS,
+                       (uint64_t)pawli_boot_ns() | 1);
     pawli_list_init(&store->renewals);
     pawli_list_init(&store->deferred);
     pawli_list_init(&store->queued);

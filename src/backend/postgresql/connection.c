@@ -38,7 +38,9 @@
 #define OLDEST_VERSION 120000
 #define OWN_KEYWORDS_MAX 16
 #define NO_OPENSSL "OpenSSL has been shut down"
-#define PROCESSES_HANG "no reply from the server processes of this client's earlier connections"
+#define POOLER_ADVICE "; behind a pooler, give pawl a direct address or its own pool"
+#define PROCESSES_HANG                                                                             \
+    "no reply from the server processes of this client's earlier connections" POOLER_ADVICE
 #define LIBPQ_WITH_SYSTEM_ROOTS 160000
 
 static struct pawli_dialer *current_dialer(struct pawli_pg_connection *c)
@@ -589,6 +591,16 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
         flush_output(c);
 }
 
+static const char *timeout_reason(const struct pawli_pg_connection *c)
+{
+    if (c->has_pooler && c->state != PAWLI_PG_LOGGING_IN)
+        return PAWLI_PG_POOLER_TIMEOUT;
+    /* A pooler completes a login by itself, so a new client cannot have detected it yet. */
+    if (c->state == PAWLI_PG_CLEANING || c->state == PAWLI_PG_CHECKING)
+        return PAWLI_NO_REPLY POOLER_ADVICE;
+    return PAWLI_NO_REPLY;
+}
+
 static void on_timer(struct pawli_timer *timer)
 {
     struct pawli_pg_connection *c = PAWLI_CONTAINER(timer, struct pawli_pg_connection, timer);
@@ -600,7 +612,7 @@ static void on_timer(struct pawli_timer *timer)
     if (c->state == PAWLI_PG_BUSY)
         pawli_hosts_hurry(&c->hosts);
     set_aside(c);
-    disconnect(c, PAWL_EINDETERMINATE, PAWLI_NO_REPLY);
+    disconnect(c, PAWL_EINDETERMINATE, timeout_reason(c));
 }
 
 /* An older libpq would refuse a newer keyword at every login. */

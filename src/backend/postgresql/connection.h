@@ -21,6 +21,9 @@
 #include "util/random.h"
 #include "util/timers.h"
 
+#define PAWLI_PG_POOLER_TIMEOUT                                                                    \
+    "no reply within command_timeout: transactions that wait for locks may have all of the pooler's connections, so give pawl a direct address or its own pool"
+
 struct pawli_pg_connection;
 
 struct pawli_pg_events {

@@ -12,7 +12,9 @@
 #include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
 #include "platform/libc.h"
+#include "platform/platform.h"
 #include "util/buf.h"
+#include "util/printable.h"
 #include "util/random.h"
 
 #define HEX_DIGITS "0123456789abcdef"
@@ -57,6 +59,8 @@ static const char *op_name(const struct pawli_ordered_request *request)
     case PAWLI_ORDERED_READ:
         return "read";
     case PAWLI_ORDERED_LIST:
+        if (request->only_holders)
+            return "peek";
         return request->details ? "inspect" : "list";
     case PAWLI_ORDERED_CREATE:
         return "create";
@@ -69,7 +73,7 @@ static const char *op_name(const struct pawli_ordered_request *request)
 }
 
 bool pawli_pg_format_request(struct pawli_buf *out, const struct pawli_ordered_request *request,
-                             int64_t min_token)
+                             int64_t min_token, int64_t now_ns)
 {
     bool writes = request->op == PAWLI_ORDERED_CREATE || request->op == PAWLI_ORDERED_UPDATE;
     struct pawli_entry written = { .value = writes ? request->value : "" };
@@ -84,11 +88,17 @@ bool pawli_pg_format_request(struct pawli_buf *out, const struct pawli_ordered_r
 
     end = stpcpy(stpcpy(stpcpy(start, "\"("), op_name(request)), "," BYTEA);
     end = pawli_pg_hex(end, request->name->text, request->name->len);
-    end += snprintf(end, REQUEST_SIZE - 32,
+    end += snprintf(end, REQUEST_SIZE - 64,
                     ",%" PRId64 ",%c,%.*s,%" PRId64 ",%" PRId64 ",%" PRId64 ",%d,%d," BYTEA,
                     min_token, request->lists ? 't' : 'f', PAWLI_ID_LEN, id, request->entry.created,
                     request->entry.version, request->lease_ms, (int)written.mode, written.limit);
-    end = stpcpy(pawli_pg_hex(end, written.value, value_len), ")\"");
+    end = stpcpy(pawli_pg_hex(end, written.value, value_len), ",");
+    if (request->timeout_ns != 0 && request->timeout_ns != PAWLI_NEVER) {
+        int64_t left_ns = MAX(request->timeout_ns - now_ns, 0);
+
+        end = stpcpy(end, PAWLI_DECIMAL((left_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS));
+    }
+    end = stpcpy(end, ")\"");
     pawli_buf_commit(out, (size_t)(end - start));
     return true;
 }

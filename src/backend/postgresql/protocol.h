@@ -45,7 +45,7 @@ struct pawli_pg_notification {
 
 /* Appends a request as one element of an array literal. Returns false if out of memory. */
 bool pawli_pg_format_request(struct pawli_buf *out, const struct pawli_ordered_request *request,
-                             int64_t min_token);
+                             int64_t min_token, int64_t now_ns);
 
 /* The parsers modify the text, and their results point into it. It is untrusted. */
 

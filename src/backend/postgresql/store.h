@@ -12,6 +12,7 @@
 #include "backend/ordered/recipe.h"
 #include "backend/postgresql/connection.h"
 #include "backend/postgresql/protocol.h"
+#include "core/backoff.h"
 #include "core/lock_name.h"
 #include "util/buf.h"
 #include "util/list.h"
@@ -48,13 +49,16 @@ struct pawli_pg_store {
     struct pawli_list renewals;   /* not yet sent */
     struct pawli_list queued;     /* other requests */
     struct pawli_list running;    /* the requests of the batch in flight */
-    struct pawli_list deferred;   /* of those, the ones that the server has not run */
+    struct pawli_list deferred;   /* wait for retry_timer, because their names were busy */
     struct pawli_list statements; /* not yet sent */
     struct pawli_pg_statement *running_statement;
     enum pawli_pg_query query;     /* the last one that was sent */
     enum pawli_pg_query next_step; /* for the next requests */
     bool is_damaged;               /* the last batch found an object missing or different */
     bool has_repaired;             /* schema.sql has run since the last good batch */
+    struct pawli_timer retry_timer;
+    int64_t retry_ns; /* when it was last due */
+    struct pawli_backoff retry_backoff;
     bool may_be_listening, must_unlisten;
     struct pawli_timer unlisten_timer;
     bool must_send;                 /* even an empty batch */

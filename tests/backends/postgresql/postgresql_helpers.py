@@ -38,7 +38,8 @@ def check_fails(cursor, token, name=b"k"):
 
 def request(op, name="k"):
     """A request of another client, as SQL."""
-    return f"('{op}', '{name}', 0, true, repeat('a', 32), 0, 0, 30000, 0, 0, '')::pawl.request_v1"
+    fields = f"'{op}', '{name}', 0, true, repeat('a', 32), 0, 0, 30000, 0, 0, '', NULL"
+    return f"({fields})::pawl.request_v1"
 
 
 def await_sql(server, query, expected="t"):

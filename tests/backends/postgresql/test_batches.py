@@ -9,6 +9,7 @@ import pytest
 from postgresql_helpers import (
     NO_DEADLINE_US,
     NO_WAIT,
+    PATIENT,
     assert_prompt_handoff,
     await_sql,
     await_wait_event,
@@ -37,6 +38,21 @@ def test_entry_that_commits_last_is_not_overtaken(start, actor, connect, level):
     await_true(has_arrived, "the second request")
     slow.connection.commit()
     assert client.got("a").result == "PAWL_EBUSY"
+
+
+def test_requests_for_a_busy_name_back_off_and_delay_no_other(server, actor, connect):
+    client, blocker = actor(server.url + PATIENT), connect(server.url)
+    client.hold("first", key="other")
+    blocker.execute(f"SELECT pawl.lock_names(ARRAY[{request('list')}])")
+    client.acq("a")
+    await_sql(
+        server,
+        """SELECT state = 'idle' AND state_change < now() - interval '150 ms'
+        FROM pg_stat_activity WHERE application_name = 'pawl'""",
+    )
+    assert client.release("first") == client.acquire("b", key="free") == "PAWL_OK"
+    blocker.connection.commit()
+    assert client.got("a").result == "PAWL_OK"
 
 
 def test_dead_rows_are_read_only_once(server, actor, connect):

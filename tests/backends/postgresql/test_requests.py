@@ -63,15 +63,15 @@ class Session:
         self.epoch = int(header.split()[1])
         return [parse_reply(line) for line in lines]
 
-    def send(self, op, entry, lease_ms=HOUR_MS, min_token=0):
+    def send(self, op, entry, lease_ms=HOUR_MS, min_token=0, wait_ms=""):
         (reply,) = self.run_batch(
             f"({op},k,{min_token},t,{entry.id},{entry.token},{entry.version},"
-            f"{lease_ms},{entry.mode},{entry.permits},value)"
+            f"{lease_ms},{entry.mode},{entry.permits},value,{wait_ms})"
         )
         return reply
 
-    def create(self, kind=EXCLUSIVE):
-        return self.send("create", new_entry(kind)).entries[-1]
+    def create(self, kind=EXCLUSIVE, **options):
+        return self.send("create", new_entry(kind), **options).entries[-1]
 
     def queue(self, min_token=0):
         return self.send("list", new_entry(), min_token=min_token).entries
@@ -84,6 +84,21 @@ class Session:
         self.sql(
             "UPDATE pawl.entry SET expires_at = clock_timestamp() WHERE token = %s", entry.token
         )
+
+    def count_rows_read(self, function):
+        """Includes the dead rows that an index scan steps over."""
+        total = """SELECT sum(pg_stat_get_xact_tuples_returned(oid)) FROM pg_class
+                   WHERE relnamespace = 'pawl'::regnamespace"""
+        with self.transaction():
+            before = self.sql(total)
+            function()
+            return self.sql(total) - before
+
+    def add_dead_rows(self):
+        """So many that stepping over them is slow."""
+        self.sql("""INSERT INTO pawl.entry
+            SELECT t, 0, now(), 0, 0, 'k', '', NULL, '', t FROM generate_series(1, 100000) t;
+            DELETE FROM pawl.entry WHERE token <= 100000""")
 
     def sweep(self):
         self.sql("SELECT pawl.sweep_v1()")
@@ -291,6 +306,127 @@ def test_requests_read_few_rows_of_a_long_queue(one, kind):
         assert (omitted.version, own.token) == (0, last.token)
         assert one.send("remove", last).status == one.send("remove", holder).status == "deleted"
         assert one.sql(rows_read) - before < 500
+
+
+def test_every_client_of_a_waiting_owner_is_notified(one, other):
+    holder = one.create()
+    other.channel = "first"
+    waiter = other.create()
+    other.channel = "second"
+    other.send("create", waiter)
+    other.send("update", waiter)
+    one.send("remove", holder)
+    other.sql("NOTIFY first, 'end'")
+    received = other.cursor.connection.notifies
+    assert {n.channel for n in received if n.payload != "end"} == {"first", "second"}
+
+
+def test_peek_lists_the_holders_while_the_name_is_busy(one, other):
+    *holders, _ = (one.create(TWO_PERMITS) for _ in range(3))
+    with other.transaction():
+        other.queue()
+        assert tokens(one.send("peek", new_entry()._replace(id="")).entries) == tokens(holders)
+
+
+# ---- Waiters that have timed out
+
+
+def test_release_skips_waiters_that_have_timed_out(one):
+    holder, late, _, patient = (one.create(wait_ms=ms) for ms in (0, 0, 0, HOUR_MS))
+    assert tokens(one.send("remove", holder).entries) == tokens(one.queue()) == [patient.token]
+    assert one.send("remove", late, wait_ms=0).status == "deleted"
+
+
+@pytest.mark.parametrize("kind", [SHARED, TWO_PERMITS], ids=str)
+def test_release_skips_no_other_holder(one, kind):
+    first, second = (one.create(kind, wait_ms=0) for _ in range(2))
+    one.send("remove", first)
+    assert tokens(one.queue()) == [second.token]
+
+
+def test_leaving_waiter_skips_no_holder(one):
+    first, holder, waiter = one.create(SHARED), one.create(SHARED, wait_ms=0), one.create()
+    one.send("remove", first)
+    one.send("remove", waiter, wait_ms=0)
+    assert tokens(one.queue()) == [holder.token]
+
+
+def test_release_skips_no_waiter_that_its_owner_has_joined_again(one):
+    holder, waiter = one.create(), one.create(wait_ms=0)
+    one.send("update", waiter)
+    assert tokens(one.send("remove", holder).entries) == [waiter.token]
+
+
+def test_release_skips_nobody_during_a_recovery(one):
+    holder, waiter = one.create(), one.create(wait_ms=0)
+    one.simulate_promotion()
+    one.send("remove", holder)
+    assert tokens(one.queue()) == [waiter.token]
+
+
+# ---- Old snapshots
+
+
+@pytest.fixture
+def old_snapshot(one, application):
+    one.run_batch()
+    application.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+
+
+@pytest.mark.usefixtures("old_snapshot")
+@pytest.mark.parametrize("n_queued", [0, 2])
+def test_only_one_client_steps_over_dead_rows(one, other, n_queued):
+    queue = [one.create() for _ in range(n_queued)]
+    one.add_dead_rows()
+    one.sql("DELETE FROM pawl.bound")
+    one.queue()
+    assert other.count_rows_read(lambda: other.send("remove", other.create())) < 100
+    assert tokens(other.queue()) == tokens(queue)
+
+
+@pytest.mark.usefixtures("old_snapshot")
+def test_running_client_spares_a_new_one_the_dead_rows(one, other):
+    holder = one.create()
+    one.add_dead_rows()
+    one.sql("DELETE FROM pawl.bound; SELECT setseed(0)")
+    one.run_batch(*[f"(create,k,{holder.token},f,{holder.id},0,0,1,0,0,value,)"] * 3000)
+    assert other.count_rows_read(other.create) < 100
+
+
+@pytest.mark.usefixtures("old_snapshot")
+def test_batch_steps_over_no_rows_that_sweeps_have_left(one):
+    one.sql("UPDATE pawl.epoch SET next_sweep_at = next_sweep_at + '1 s';" * 1000)
+    blocks = "SELECT pg_stat_get_xact_blocks_fetched('pawl.epoch'::regclass)"
+    with one.transaction():
+        before = one.sql(blocks)
+        one.run_batch()
+        assert one.sql(blocks) - before < 5
+
+
+@pytest.mark.usefixtures("old_snapshot")
+def test_bound_is_saved_only_under_the_advisory_lock(one, other):
+    """Without that lock, the bound would hide a row that is not committed yet."""
+    one.add_dead_rows()
+    with other.transaction():
+        other.run_batch()
+        holder = other.create(min_token=other.epoch)
+        assert one.send("list", new_entry()).status == "again"
+        one.send("peek", new_entry()._replace(id=""))
+    assert tokens(one.queue()) == [holder.token]
+
+
+def test_saved_bound_of_an_earlier_epoch_hides_no_entry(one):
+    entry = one.create()
+    one.sql("INSERT INTO pawl.bound VALUES (%s, %s, now(), 'k')", one.epoch, entry.token + 1)
+    one.simulate_promotion()
+    assert tokens(one.queue()) == [entry.token]
+
+
+def test_sweep_deletes_old_bounds(one):
+    one.run_batch()
+    one.sql("INSERT INTO pawl.bound VALUES (0, 1, now(), 'new'), (0, 2, '2000-01-01', 'old')")
+    one.sweep()
+    assert one.sql("SELECT array_agg(min_token) FROM pawl.bound") == [1]
 
 
 # ---- The check

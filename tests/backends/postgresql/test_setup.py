@@ -191,7 +191,7 @@ def test_doctor_describes_the_server(start, pooler):
     server = start(pooler=pooler, settings={"fsync": "on"})
     pawl(server, "init", code=0)
     report = findings(server)
-    assert ("pooler" in report) == pooler
+    assert report.get("pooler", {}).get("severity") == ("warn" if pooler else None)
     assert {
         report[id]["severity"] for id in ("version", "schema", "fsync", "snapshot", "dead-rows")
     } == {"ok"}

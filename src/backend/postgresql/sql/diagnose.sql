@@ -12,8 +12,8 @@ SELECT
     (SELECT min(pubname::text) FROM pg_publication WHERE puballtables) AS publication,
     (SELECT count(*) = 2 FROM relations WHERE relname IN ('entry', 'state')) AS has_logged_tables,
     (SELECT 'pawl.' || name
-     FROM unnest('{entry, state, epoch, counter, flush_marker, entry_pkey, entry_owner, request_v1,
-                   batch}'::text[]) name
+     FROM unnest('{entry, state, epoch, bound, counter, flush_marker, entry_pkey, entry_owner,
+                   bound_latest, epoch_latest, request_v1, batch}'::text[]) name
      WHERE name NOT IN (TABLE relations) LIMIT 1) AS missing,
     (SELECT string_agg('$$' || replace(prosrc, E'\r', '') || '$$', '') FROM pg_proc
      WHERE pronamespace = to_regnamespace('pawl')) AS routines

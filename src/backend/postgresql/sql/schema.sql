@@ -10,8 +10,8 @@
 -- the lock. A client learns that from a list of the queue, or from the release that lets it in.
 -- Five rules make this safe:
 --
--- 1. Every request but a renewal runs under an advisory lock on its name, in READ COMMITTED. So it
---    sees all earlier changes of the queue, and a new row always joins the end.
+-- 1. Every request but a renewal or a peek runs under an advisory lock on its name, in READ
+--    COMMITTED. So it sees all earlier changes of the queue, and a new row always joins the end.
 -- 2. A lock passes on only when a row is deleted, and a row is never deleted while a transaction
 --    that has passed pawl.assert_held() for it is open.
 -- 3. A change that lets a waiter in is durable before anybody sees it. A new or updated row is
@@ -79,9 +79,10 @@ CREATE TABLE IF NOT EXISTS pawl.entry (
     permits    integer NOT NULL,     -- of a semaphore; otherwise 0
     name       bytea NOT NULL,       -- with the client's prefix
     id         text COLLATE "C" NOT NULL, -- the same for all processes of one owner
-    channel    text COLLATE "C",     -- where the client listens; NULL if it polls
+    channel    text COLLATE "C",     -- where its clients listen, with spaces between; NULL: they poll
     value      bytea NOT NULL,       -- the owner and its holds, which only clients interpret
-    min_token  bigint NOT NULL DEFAULT 0 -- no row ahead of this one has a lower token
+    min_token  bigint NOT NULL DEFAULT 0, -- no row ahead of this one has a lower token
+    timeout_at timestamptz           -- when its only waiter gives up; NULL after any update
 ) WITH (vacuum_truncate = false, autovacuum_vacuum_scale_factor = 0,
         autovacuum_vacuum_threshold = 1000);
 
@@ -107,6 +108,15 @@ CREATE UNLOGGED TABLE IF NOT EXISTS pawl.epoch (
     next_sweep_block  bigint NOT NULL
 );
 
+-- An old snapshot, as during pg_dump, keeps deleted rows in the index ahead of their queue. These
+-- rows say where a search can start instead. They only save time, so any of them may be deleted.
+CREATE UNLOGGED TABLE IF NOT EXISTS pawl.bound (
+    epoch     bigint NOT NULL,
+    min_token bigint NOT NULL, -- in this epoch, the queue has no lower token
+    saved_at  timestamptz NOT NULL,
+    name      bytea NOT NULL
+) WITH (vacuum_truncate = false);
+
 -- These statements have no IF NOT EXISTS, or would lock the table in spite of it.
 DO $$
 BEGIN
@@ -118,14 +128,19 @@ BEGIN
         CREATE INDEX entry_owner ON pawl.entry (hashtext(id || encode(name, 'hex')), token)
         WHERE min_token <> token;
     END IF;
+    -- These two are read backwards, which finds the live row before the dead ones.
+    IF to_regclass('pawl.bound_latest') IS NULL THEN
+        CREATE INDEX bound_latest ON pawl.bound (name, epoch, min_token);
+    END IF;
+    IF to_regclass('pawl.epoch_latest') IS NULL THEN
+        CREATE INDEX epoch_latest ON pawl.epoch (first_token, next_sweep_at);
+    END IF;
 
     IF to_regtype('pawl.request_v1') IS NULL THEN
         CREATE TYPE pawl.request_v1 AS (
-            op        text,    -- read, list, inspect, create, update, renew or remove
+            op        text,    -- read, list, inspect, peek, create, update, renew or remove
             name      bytea,
-            -- From an earlier reply: the queue has no lower token. An old snapshot, as during
-            -- pg_dump, keeps deleted rows in the index, and each request would step over them all.
-            min_token bigint,
+            min_token bigint,  -- from an earlier reply, or 0; as in pawl.bound
             lists     boolean, -- reply with a list of the queue
             id        text,
             token     bigint,  -- these two are of the row as the client knows it, or 0
@@ -133,7 +148,8 @@ BEGIN
             lease_ms  bigint,  -- 0 keeps the expiry
             mode      integer,
             permits   integer,
-            value     bytea
+            value     bytea,
+            wait_ms   bigint   -- left until the caller gives up; NULL if unlimited or not waiting
         );
     END IF;
 
@@ -161,7 +177,7 @@ BEGIN
         SELECT format('REVOKE TRIGGER ON %s FROM %s CASCADE', oid::regclass,
                       CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END)
         FROM pg_class, aclexplode(relacl)
-        WHERE oid = ANY ('{pawl.entry, pawl.state, pawl.epoch}'::regclass[])
+        WHERE oid = ANY ('{pawl.entry, pawl.state, pawl.epoch, pawl.bound}'::regclass[])
           AND privilege_type = 'TRIGGER' AND grantee <> relowner
     LOOP
         EXECUTE command;
@@ -218,6 +234,7 @@ LANGUAGE sql STABLE AS $$
     SELECT * FROM pawl.epoch
     WHERE file = pg_relation_filepath('pawl.epoch')
       AND server_started_at = pg_postmaster_start_time()
+    ORDER BY first_token DESC, next_sweep_at DESC LIMIT 1
 $$;
 
 -- SYSTEM_IDENTIFIER/TIMELINE, which changes with a promotion. Managed servers withhold these
@@ -344,6 +361,31 @@ RETURNS SETOF pawl.entry LANGUAGE sql STABLE AS $$
     SELECT * FROM pawl.entry WHERE name = lock_name AND token >= lower_bound ORDER BY token LIMIT 1
 $$;
 
+-- Returns a lower bound of the queue's tokens that has few deleted rows above it. If the search is
+-- slow, or with must_save, it saves the result for all clients. That needs the advisory lock.
+CREATE OR REPLACE FUNCTION pawl.find_bound(r pawl.request_v1, b pawl.batch, must_save boolean)
+RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    slow_at timestamptz := clock_timestamp() + interval '2 ms';
+    saved   bigint;
+    front   bigint;
+BEGIN
+    SELECT latest, (SELECT token FROM pawl.first_row(r.name, greatest(latest, r.min_token)))
+    INTO saved, front
+    FROM (SELECT (SELECT min_token FROM pawl.bound WHERE name = r.name AND epoch = b.epoch
+                  ORDER BY min_token DESC LIMIT 1) OFFSET 0) known (latest);
+
+    -- A request without an owner only looks, and must create nothing.
+    IF r.id IS NOT NULL AND (must_save OR clock_timestamp() >= slow_at) THEN
+        front := coalesce(front, nextval('pawl.counter'));
+        DELETE FROM pawl.bound WHERE ctid = ANY (ARRAY(
+            SELECT ctid FROM pawl.bound WHERE name = r.name AND epoch = b.epoch AND min_token = saved
+            FOR UPDATE SKIP LOCKED));
+        INSERT INTO pawl.bound VALUES (b.epoch, front, b.now, r.name);
+    END IF;
+    RETURN greatest(front, saved, r.min_token);
+END $$;
+
 -- The rows up to this token hold the lock. It reads no further than the first waiter.
 CREATE OR REPLACE FUNCTION pawl.last_holder(front pawl.entry) RETURNS bigint
 LANGUAGE plpgsql AS $$
@@ -386,6 +428,14 @@ BEGIN
     ORDER BY token LIMIT 1;
 END $$;
 
+-- An owner can wait in several clients, and each must hear of the grant. Keeps the 16 that have
+-- written last. The others notice a grant when they list the queue again.
+CREATE OR REPLACE FUNCTION pawl.add_channel(channels text, added text) RETURNS text
+LANGUAGE sql STABLE AS $$
+    SELECT nullif(array_to_string(
+        (added || array_remove(string_to_array(channels, ' '), added))[:16], ' '), '')
+$$;
+
 -- Sends "NAME" to the other clients near the front, which then list the queue.
 CREATE OR REPLACE FUNCTION pawl.notify_queue(r pawl.request_v1, b pawl.batch) RETURNS void
 LANGUAGE plpgsql AS $$
@@ -393,9 +443,10 @@ DECLARE
     list_end bigint := (SELECT pawl.list_end(front) FROM pawl.first_row(r.name, r.min_token) front);
 BEGIN
     PERFORM pawl.commit_durably();
-    PERFORM pg_notify(channel, encode(r.name, 'hex')) FROM pawl.entry
+    PERFORM pg_notify(listener, encode(r.name, 'hex'))
+    FROM pawl.entry, unnest(string_to_array(channel, ' ')) listener
     WHERE name = r.name AND token >= r.min_token AND token < list_end
-      AND channel <> coalesce(b.channel, '');
+      AND listener <> coalesce(b.channel, '');
 END $$;
 
 -- Reports that a row now holds the lock: with "NAME ID TOKEN" to another client, or else in the
@@ -403,14 +454,17 @@ END $$;
 CREATE OR REPLACE FUNCTION pawl.hand_over(e pawl.entry, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
-    unused text := pawl.commit_durably();
+    unused   text := pawl.commit_durably();
+    listener text;
 BEGIN
     IF e.expires_at <= b.expired_until THEN
         RETURN NULL;
     ELSIF e.channel IS NOT DISTINCT FROM b.channel THEN
         RETURN ';' || pawl.format_entry(e, b, false);
     ELSIF e.channel IS NOT NULL THEN
-        unused := pg_notify(e.channel, concat_ws(' ', encode(e.name, 'hex'), e.id, e.token));
+        FOREACH listener IN ARRAY string_to_array(e.channel, ' ') LOOP
+            unused := pg_notify(listener, concat_ws(' ', encode(e.name, 'hex'), e.id, e.token));
+        END LOOP;
     END IF;
     RETURN NULL;
 END $$;
@@ -525,7 +579,7 @@ BEGIN
         r.min_token := coalesce(front.token, r.token);
         INSERT INTO pawl.entry VALUES (r.token, r.token, b.now + r.lease_ms * interval '1 ms',
                                        r.mode, r.permits, r.name, r.id, b.channel, r.value,
-                                       r.min_token);
+                                       r.min_token, now() + r.wait_ms * interval '1 ms');
         RETURN format('written %1$s%2$s;%3$s %4$s %4$s %5$s %6$s %7$s', r.min_token, list,
                       r.id, r.token, r.mode, r.permits, r.lease_ms);
     END IF;
@@ -533,6 +587,22 @@ BEGIN
         list := ';' || pawl.format_entry(own, b, true);
     END IF;
     RETURN concat('read ', r.min_token, list);
+END $$;
+
+-- Lists the holders for a client's admission control. No grant rests on it, so it need not wait for
+-- the name's advisory lock, which a crowd keeps busy. REMAINING_MS is always 1.
+CREATE OR REPLACE FUNCTION pawl.peek(r pawl.request_v1) RETURNS text
+LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    front       pawl.entry;
+    last_holder bigint;
+BEGIN
+    SELECT * INTO front FROM pawl.first_row(r.name, r.min_token);
+    last_holder := pawl.last_holder(front);
+    RETURN concat('read 0', (
+        SELECT string_agg(format(';%s %s %s %s %s 1', id, token, version, mode, permits), ''
+                          ORDER BY token)
+        FROM pawl.entry WHERE name = r.name AND token BETWEEN front.token AND last_holder));
 END $$;
 
 -- update, and renew, which is an update by a client that holds the lock.
@@ -568,14 +638,15 @@ BEGIN
 
     -- A lost commit may have used the next version, but none as high as this epoch's first token.
     UPDATE pawl.entry
-    SET version = greatest(version, b.epoch) + 1, mode = r.mode, value = r.value,
+    SET version = greatest(version, b.epoch) + 1, mode = r.mode, value = r.value, timeout_at = NULL,
         expires_at = CASE r.lease_ms WHEN 0 THEN expires_at
                      ELSE b.now + r.lease_ms * interval '1 ms' END,
-        channel = CASE r.lease_ms WHEN 0 THEN channel ELSE b.channel END
+        channel = CASE r.lease_ms WHEN 0 THEN channel ELSE pawl.add_channel(channel, b.channel) END
     WHERE name = r.name AND token = r.token
     RETURNING * INTO updated;
 
     IF updated.mode <> previous.mode OR updated.expires_at < previous.expires_at THEN
+        r.min_token := greatest(r.min_token, updated.min_token);
         PERFORM pawl.notify_queue(r, b);
         RETURN 'reordered 0;' || pawl.format_entry(updated, b, false);
     END IF;
@@ -603,6 +674,29 @@ BEGIN
             WHERE (e).token > deleted.token);
 END $$;
 
+-- In a crowd, the first waiters have often timed out, and their removals are still on the way.
+-- Handing the lock to each in turn can take so long that no waiter gets it in time. This deletes
+-- them, and returns the new first row. Once the lock has come too late for one waiter, it also
+-- skips those that are about to time out. None of these rows may ever have held the lock.
+CREATE OR REPLACE FUNCTION pawl.skip_timed_out(INOUT front pawl.entry, b pawl.batch, is_late boolean)
+LANGUAGE plpgsql AS $$
+DECLARE
+    successor pawl.entry;
+BEGIN
+    -- After a promotion, a row that waits here may have held the lock on the old primary (rule 4).
+    WHILE front.timeout_at <= b.expired_until + is_late::integer * interval '100 ms' LOOP
+        SELECT * INTO successor FROM pawl.first_row(front.name, front.token + 1);
+        -- A waiter that has time left yields only to one that has time left too.
+        EXIT WHEN front.timeout_at > b.now AND (NOT FOUND OR successor.timeout_at <= b.now);
+        DELETE FROM pawl.entry WHERE ctid = (
+            SELECT ctid FROM pawl.entry WHERE name = front.name AND token = front.token
+            FOR UPDATE SKIP LOCKED);
+        EXIT WHEN NOT FOUND;
+        front := successor;
+        is_late := true;
+    END LOOP;
+END $$;
+
 CREATE OR REPLACE FUNCTION pawl.remove_entry(r pawl.request_v1, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -622,10 +716,20 @@ BEGIN
         IF has_others THEN
             SELECT * INTO front FROM pawl.first_row(r.name, r.min_token);
         END IF;
+        -- No row behind an exclusive one has held the lock.
+        IF deleted.mode = 0 AND deleted.token < front.token THEN
+            front := pawl.skip_timed_out(front, b, is_late => (r.wait_ms = 0) IS TRUE);
+        END IF;
         IF front.token IS NULL THEN
             RETURN concat('deleted ', r.token + 1);
         END IF;
         RETURN concat('deleted ', front.token, pawl.admit_waiters(deleted, front, b));
+    END IF;
+
+    -- A waiter that was skipped needs no further request to learn that its row is gone.
+    IF r.wait_ms = 0 AND NOT EXISTS (SELECT FROM pawl.entry WHERE name = r.name AND token = r.token)
+    THEN
+        RETURN 'deleted 0';
     END IF;
 
     -- If the row is unchanged, a transaction that has checked it is still open (rule 2).
@@ -667,6 +771,9 @@ BEGIN
         UPDATE pawl.epoch SET next_sweep_block = end_block, next_sweep_at = now() + interval '1 s';
     ELSE
         UPDATE pawl.epoch SET next_sweep_block = 0;
+        DELETE FROM pawl.bound WHERE ctid = ANY (ARRAY(
+            SELECT ctid FROM pawl.bound WHERE saved_at < now() - interval '1 day'
+            FOR UPDATE SKIP LOCKED));
     END IF;
     PERFORM pawl.commit_durably();
 END $$;
@@ -689,13 +796,13 @@ DECLARE
     busy_names bytea[];
     wait_until timestamptz;
 BEGIN
-    IF cardinality(requests) = 1 AND (requests[1].op = 'renew' OR
+    IF cardinality(requests) = 1 AND (requests[1].op IN ('renew', 'peek') OR
        pg_try_advisory_xact_lock(1885435756, hashtext(encode(requests[1].name, 'hex')))) THEN
         RETURN NULL;
     END IF;
     -- The keys are sorted, so that batches do not wait for each other in a circle.
     FOR wanted IN SELECT name, hashtext(encode(name, 'hex')) AS key FROM unnest(requests)
-                  WHERE op <> 'renew' ORDER BY key LOOP
+                  WHERE op NOT IN ('renew', 'peek') ORDER BY key LOOP
         CONTINUE WHEN pg_try_advisory_xact_lock(1885435756, wanted.key);
         busy_names := coalesce(busy_names, '{}');
         wait_until := coalesce(wait_until, clock_timestamp() + interval '25 ms');
@@ -728,6 +835,7 @@ DECLARE
     server     record;
     replies    text[];
     must_sweep integer;
+    must_save  boolean;
 BEGIN
     SELECT * INTO server FROM pawl.current_epoch() JOIN pawl.state USING (first_token);
     IF NOT FOUND OR server.history IS NULL AND client_recovery_ms > 0 THEN
@@ -763,7 +871,17 @@ BEGIN
         IF client_epoch <> server.first_token THEN
             r.min_token := 0;
         END IF;
-        IF r.name = ANY (busy_names) AND r.op <> 'renew' THEN
+        -- A bound from the last 10 s is good enough. But the clients that have one must save it
+        -- now and then, or a new client would have to step over all the rows that they leave.
+        must_save := r.op = 'create' AND r.min_token > 0 AND random() < 0.002;
+        IF (must_save OR r.min_token < pawl.unix_us(b.now) + b.lead_us - 10000000)
+           AND r.op <> 'renew' AND (r.op = 'peek' OR (r.name = ANY (busy_names)) IS NOT TRUE) THEN
+            r.min_token := pawl.find_bound(r, b, must_save);
+        END IF;
+
+        IF r.op = 'peek' THEN
+            reply := pawl.peek(r);
+        ELSIF r.name = ANY (busy_names) AND r.op <> 'renew' THEN
             reply := 'again 0';
         ELSIF r.op = 'remove' THEN
             reply := pawl.remove_entry(r, b);
