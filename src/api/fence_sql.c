@@ -122,7 +122,7 @@ int pawl_lock_assert_sql(const struct pawl_lock *lock, char *buf, size_t size)
         return pawli_fail(
             PAWL_ENOTSUP,
             "a transaction can check only a lock that is stored in its own PostgreSQL "
-            "database, but this one is in %s; use a fencing token (docs/fencing.md)",
+            "database, but this one is in %s; use a fencing token (docs/fencing.md), or in a test give pawl the test's database",
             lock->client->backend->name);
     print(&out, REQUIRE_TRANSACTION_SQL "SELECT ");
     for (size_t i = 0; i < lock->n_parts; i++) {

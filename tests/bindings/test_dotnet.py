@@ -72,6 +72,9 @@ def npgsql_string(server, database="postgres"):
 
 
 def test_transaction_checks_a_lock_in_postgresql():
+    example = documented("WebApplicationFactory", "docs/fencing-reference.md")
+    scenarios = (HERE / "dotnet/AssertHeldScenarios.cs").read_text("utf-8")
+    assert all(line in scenarios for line in example.splitlines())
     with stores.create("postgresql") as server:
         xunit("-explicit", "only", "-class", "AssertHeldScenarios", PAWL_URL=npgsql_string(server))
 

@@ -24,6 +24,7 @@ from pawl_cli import pawl  # noqa: E402
 from proxy import ReplicationDelay  # noqa: E402
 from stores.cluster import Cluster, slot_of  # noqa: E402
 from stores.etcd import Etcd  # noqa: E402
+from stores.file import Files  # noqa: E402
 from stores.postgresql import PostgreSQL  # noqa: E402
 from stores.redis import Redis  # noqa: E402
 from stores.redlock import Redlock  # noqa: E402
@@ -263,6 +264,12 @@ EVENTS = {
     "etcd: leader hangs": (etcd, lambda s: s.leader().pause()),
     "ZooKeeper: leader crashes": (zookeeper, lambda s: s.leader().kill()),
     "ZooKeeper: leader hangs": (zookeeper, lambda s: s.leader().pause()),
+    "Redis: waiter crashes": (Redis, None),
+    "Redlock: waiter crashes": (Redlock, None),
+    "PostgreSQL: waiter crashes": (postgresql, None),
+    "etcd: waiter crashes": (etcd, None),
+    "ZooKeeper: waiter crashes": (zookeeper, None),
+    "Files: waiter crashes": (Files, None),
 }
 
 
@@ -328,11 +335,27 @@ def measure_idle(store, inject, tags):
         return max(grant.took for grant in grants), None, None
 
 
+def measure_crashed_waiter(store, lease_ms=30000):
+    """The time is that from the release to the grant for the waiter behind the crashed one."""
+    with Actor(store.url) as survivor, Actor(store.url) as victim:
+        survivor.hold("first")
+        victim.acq("crashes", lease=lease_ms, wait=5000)
+        time.sleep(1)
+        survivor.acq("next")
+        victim.kill()
+        survivor.release("first")
+        grant = survivor.got("next", limit=70)
+        assert grant.result == "PAWL_OK", grant
+        return grant.took, None, None
+
+
 def measure(name):
     """Return the longest time without a grant in s, how many holders kept their locks, and how
     many jobs lost theirs."""
     create, inject = EVENTS[name]
     with create() as store:
+        if name.endswith("waiter crashes"):
+            return measure_crashed_waiter(store)
         tags = CLUSTER_TAGS if isinstance(store, Cluster) else ["k"]
         return (measure_idle if name.endswith("idle") else measure_busy)(store, inject, tags)
 

@@ -1,6 +1,11 @@
 using System.Data;
+using System.Net;
+using System.Net.Http.Json;
 using System.Transactions;
+using Microsoft.AspNetCore.Mvc.Testing;
+using Microsoft.Extensions.DependencyInjection;
 using Npgsql;
+using OrderApi;
 using IsolationLevel = System.Data.IsolationLevel;
 
 /// <summary>AssertHeld on the PostgreSQL server in PAWL_URL, which is an Npgsql connection string.</summary>
@@ -126,5 +131,16 @@ public sealed class AssertHeldScenarios : IDisposable
         handle.Dispose();
         using var transaction = Begin();
         await Assert.ThrowsAsync<ObjectDisposedException>(() => handle.AssertHeldAsync(transaction));
+    }
+
+    [Fact(Explicit = true)]
+    public async Task DocumentedTestPassesWithWebApplicationFactory()
+    {
+        var testDatabase = Address;
+        await using var factory = new WebApplicationFactory<OrderController>().WithWebHostBuilder(host => host
+            .UseSetting("ConnectionStrings:PostgreSQL", testDatabase) // for AddPawl and for the DbContext
+            .ConfigureServices(services => services.Configure<PawlOptions>(pawl => pawl.Prefix = $"{Guid.NewGuid()}:")));
+        var reply = await factory.CreateClient().PostAsJsonAsync("/api/order/submit", new { orderId = "1", userId = "ann" });
+        Assert.Equal(HttpStatusCode.OK, reply.StatusCode);
     }
 }

@@ -7,7 +7,8 @@ import pytest
 
 import stores
 from cases import await_true
-from python_binding import pawl
+from python_binding import examples, pawl, run_python
+from stores.postgresql import PostgreSQL
 
 psycopg2 = pytest.importorskip("psycopg2", reason="python3-psycopg2 is not installed")
 
@@ -148,3 +149,37 @@ def test_asynchronous_drivers(server, client, begin):
                 await handle.assert_held_async(connection)
 
     asyncio.run(main())
+
+
+def test_documented_test_passes_under_the_test_runner_of_django(server, tmp_path):
+    pytest.importorskip("django", reason="python3-django is not installed")
+    [code] = (code for code in examples("docs/fencing-reference.md") if "TestCase" in code)
+    database = {
+        "ENGINE": "django.db.backends.postgresql",
+        "NAME": "shop",
+        "USER": "pawl",
+        "PASSWORD": server.password,
+        "HOST": "127.0.0.1",
+        "PORT": server.port,
+    }
+    (tmp_path / "tests.py").write_text(code)
+    (tmp_path / "settings.py").write_text(f"SECRET_KEY = 'k'\nDATABASES = dict(default={database})")
+    assert "Ran 1 test" in run_python("-m", "django", "test", "--settings=settings", cwd=tmp_path)
+
+
+@pytest.mark.slow
+def test_pool_that_is_shared_with_transactions_is_named_as_the_cause(caplog):
+    with contextlib.ExitStack() as stack:
+        pooled = stack.enter_context(PostgreSQL(pooler=True))
+        url = f"{pooled.url}?connect_timeout=1s&command_timeout=500ms"
+        running = stack.enter_context(pawl.Client(url))
+        running.wait_ready(30)
+        for _ in range(20):  # PgBouncer's default_pool_size
+            db = stack.enter_context(contextlib.closing(psycopg2.connect(pooled.url)))
+            db.cursor().execute("SELECT 1")
+        for client in (running, stack.enter_context(pawl.Client(url))):
+            with pytest.raises(pawl.StoreError, match="a direct address or its own pool"):
+                client.lock("k", wait=1).acquire()
+        db.commit()
+        running.wait_ready(30)
+    assert caplog.text.count("is behind a pooler") == 1
