@@ -105,11 +105,13 @@ function showDetail(name, lock) {
     duration(h.held_ms), el("code.token", h.token || "–"), leaseCell(h)]);
   const waiters = lock.waiters.map((w, i) =>
     [el("span", badge("more", i + 1), " ", ownerCell(w)), badge(w.mode), duration(w.waiting_ms)]);
+  const command = worstHolder(lock).break_command;
+  const advice = el("p.command",
+    el("small", t("If the holder is stuck and you cannot stop its process, run:")), el("code", command));
   patch($("detail"), header,
     table(["Holders", "State", "Holds", "Age", "Fencing token", "Remaining lease"], holders),
     ...omitted(lock.n_holders - holders.length),
-    el("p.command", el("small", t("If the holder is stuck and you cannot stop its process, run:")),
-      el("code", worstHolder(lock).break_command)),
+    ...(command ? [advice] : []),
     lock.n_waiters ? table(["Wait queue", "Mode", "Waiting"], waiters) : empty("Nobody is waiting."),
     ...omitted(lock.n_waiters - waiters.length));
 }
@@ -132,7 +134,7 @@ function showProblem({ status, message, detail = "" }) {
   patch($("status"), badge("fail", t("Offline")));
   if (status === 401) return patch($("problem"), el("h2", t("The token is wrong")));
   patch($("problem"),
-    el("h2", t(status === 503 ? "Cannot read the store" : "Cannot reach pawl-dashboard")),
+    el("h2", t(status === 503 ? "Cannot read the store" : "Cannot reach the dashboard")),
     el("p", t(message)), el("code", detail),
     el("p", t("Locks may still be held. Retrying automatically.")));
 }
@@ -144,7 +146,10 @@ async function get(path, query) {
       headers: sessionStorage.token ? { Authorization: `Bearer ${sessionStorage.token}` } : {},
       signal: AbortSignal.timeout(TIMEOUT_MS),
     });
-    return await response.json();
+    // An application that hosts the page has its own replies, as when a session has expired.
+    const reply = await response.json().catch(() => ({}));
+    return reply.message || reply.locks || reply.findings ? reply
+      : { message: t("Unexpected reply (HTTP %s). Reload the page.", response.status) };
   } catch (error) {
     return { message: String(error) };
   }

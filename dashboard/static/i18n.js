@@ -19,10 +19,11 @@ const PAGE_ZH = {
   "If the holder is stuck and you cannot stop its process, run:": "如果持有者卡死且无法停止其进程，请运行：",
   "Nobody is waiting.": "没有等待者。",
   "The last scan did not find this lock.": "最近一次扫描未发现这把锁。",
-  "The list is incomplete: raise --max-keys.": "列表不完整：请调大 --max-keys。",
+  "The list is incomplete: the scan stopped at its limit of keys.": "列表不完整：扫描的键数已达上限。",
   "Locks in an unknown format are not listed: upgrade pawl.": "未列出格式未知的锁：请升级 pawl。",
   "Cannot read the store": "无法读取存储",
-  "Cannot reach pawl-dashboard": "无法连接 pawl-dashboard",
+  "Cannot reach the dashboard": "无法连接监控面板",
+  "Unexpected reply (HTTP %s). Reload the page.": "响应异常（HTTP %s），请刷新页面。",
   "The token is wrong": "令牌错误",
   "Locks may still be held. Retrying automatically.": "锁可能仍被持有。正在自动重试。",
 };

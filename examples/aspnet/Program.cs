@@ -10,6 +10,8 @@ var builder = WebApplication.CreateBuilder(args);
 var store = LockStore.From(builder.Configuration, builder.Environment);
 builder.Services.AddSingleton(store).AddPawl(store.Address);
 builder.Services.AddHealthChecks().AddPawl();
+builder.Services.AddLeaderService<StockMonitor>("lock:stock-monitor");
+builder.Services.AddScheduledJob<SalesReport>("lock:sales-report", "* * * * *");
 
 builder.Services.AddDbContext<OrderDb>(options =>
 {
@@ -30,6 +32,7 @@ builder.Services.AddProblemDetails(options => options.CustomizeProblemDetails = 
 var app = builder.Build();
 app.MapControllers();
 app.MapHealthChecks("/readyz");
+app.MapPawlDashboard("/locks"); // outside Development, add RequireAuthorization with your policy
 
 // Instances that start together must not create the tables together.
 await app.Services.GetRequiredService<ILockProvider>().RunAsync("lock:order-api:schema", async ct =>

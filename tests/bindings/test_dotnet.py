@@ -497,6 +497,7 @@ def test_documented_sale_commits_before_it_replies(shops, locks, path):
 AOT_ENDPOINT = """
 app.MapPost("/carts", (Cart cart, HttpContext http) => http.GetLock("lock:7:li:s1:an").Name)
     .WithLock("lock:{cart.Id}:{cart.Customer.Name}:{@header:Shop}:{cart.Guests.Name}");
+app.MapPawlDashboard("/locks").AllowAnonymous();
 app.Run();
 record Customer(string Name);
 record Cart(int Id, Customer Customer, List<Customer> Guests);
@@ -522,6 +523,8 @@ def test_documented_minimal_api_runs_under_native_aot(redis, feed, tmp_path):
         body = {"id": 7, "customer": {"name": "li"}, "guests": [{"name": "wu"}, {"name": "an"}]}
         cart = (service.port, "/carts", "--json", json.dumps(body))
         assert reply(curl(*cart, "-H", "Shop: s1")) == (200, "lock:7:li:s1:an")
+        for path in ("", "zh_CN.json", "api/locks", "api/doctor"):
+            assert reply(curl(service.port, f"/locks/{path}"))[0] == 200
         status, problem = reply(curl(*cart))
         assert (status, json.loads(problem)["type"]) == (400, "urn:pawl:invalid-lock-name")
         assert reply(curl(service.port, "/orders/1", "-X", "POST")) == (200, "")

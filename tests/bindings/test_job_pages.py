@@ -21,7 +21,7 @@ from dotnet_apps import (
     running_app,
     statuses,
 )
-from pawl_cli import Job, pawl
+from pawl_cli import Job
 from redis_format import n_waiters
 
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("nuget")]
@@ -29,21 +29,32 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("nuget")]
 DEADLINE_S = 120
 BUILD_LINE = "var app = builder.Build();"
 LONG_WAIT = "builder.Services.Configure<Pawl.PawlOptions>(o => o.WaitTimeout *= 30);\n"
+HANGFIRE = """builder.Services.AddHangfire(hangfire => hangfire.UseInMemoryStorage()
+    .UseFilter(new AutomaticRetryAttribute { DelaysInSeconds = [0] }));
+if (builder.Configuration["Hangfire"] is not null)
+    builder.Services.AddHangfireServer();
+var app = builder.Build();
+app.MapGet("/invoices", (IBackgroundJobClient jobs) => jobs.Enqueue<InvoiceJob>(job => job.RunAsync(default)));
+app.MapGet("/succeeded", (JobStorage jobs) => jobs.GetMonitoringApi().SucceededListCount());
+app.MapPawlDashboard("/locks").AllowAnonymous();
+"""
 CHANGES = {
-    "FromHours(1)": "FromSeconds(0.2)",
     "FromSeconds(5)": "FromSeconds(0.5)",
     # As in SQL Server and MySQL.
     "public required string Sku": """
         [System.ComponentModel.DataAnnotations.Schema.Column(TypeName = "TEXT COLLATE NOCASE")]
         public required string Sku""",
-    "await Task.Delay(Timeout.Infinite, ct);": """
-        while (!File.Exists("fail"))
-            await Task.Delay(50, ct);
-        throw new IOException("The work failed");""",
+    "await Task.Delay(1000, ct); // send": """
+        if (!Directory.Exists("failed"))
+            throw new IOException(Directory.CreateDirectory("failed").Name);
+        Console.WriteLine("Sent the invoices"); //""",
 }
 PROJECT = """<Project>
   <PropertyGroup><Nullable>enable</Nullable></PropertyGroup>
   <ItemGroup>
+    <PackageReference Include="Hangfire.InMemory" Version="1.0.0" />
+    <PackageReference Include="Hangfire.NetCore" Version="1.8.25" />
+    <PackageReference Include="Newtonsoft.Json" Version="13.0.3" />
     <PackageReference Include="MassTransit" Version="8.5.12" />
     <PackageReference Include="Microsoft.EntityFrameworkCore.Sqlite" Version="10.0.12" />
   </ItemGroup>
@@ -58,19 +69,21 @@ def changed(code):
 
 @pytest.fixture(scope="module")
 def command(feed, tmp_path_factory):
-    """Uses every example. Only LONG_WAIT and CHANGES differ from the pages."""
+    """Uses every example. Only LONG_WAIT, HANGFIRE and CHANGES differ from the pages."""
     folder = tmp_path_factory.mktemp("jobs")
     (folder / "Directory.Build.props").write_text(PROJECT)
     main = documented("class ShopDb")
-    program = "using MassTransit;\n" + main
-    for code in [LONG_WAIT, *code_blocks("csharp", "docs/jobs/*.md")]:
+    program = "using Hangfire;\nusing MassTransit;\n" + main
+    for code in [LONG_WAIT, HANGFIRE, *code_blocks("csharp", "docs/jobs/*.md")]:
         if code.startswith("builder."):
             lines = code if BUILD_LINE in code else code + BUILD_LINE
             program = replace_once(program, BUILD_LINE, lines)
         elif code != main:
             name = re.search(r"class (\w+)", code)[1]
             (folder / f"{name}.cs").write_text(changed(code))
-    app = dotnet_sdk.Application(folder, feed, changed(program), ["Pawl.AspNetCore"])
+    app = dotnet_sdk.Application(
+        folder, feed, changed(program), ["Pawl.AspNetCore", "Pawl.Scheduling"]
+    )
     return [dotnet_sdk.find(), app.publish() / "app.dll", "--Logging:LogLevel:MassTransit=Debug"]
 
 
@@ -167,46 +180,22 @@ def test_rejected_order_stays_rejected_after_a_restock(apps, tmp_path):
         assert counts(tmp_path)["tea"] == stock
 
 
-def test_report_and_leader_start_after_an_outage(command, redis, tmp_path):
-    redis.kill()
-    with running_app(command, redis, tmp_path / "app.log", cwd=tmp_path) as app:
-        await_logged("The report is delayed", 1, app)
-        redis.start()
-        await_logged("Built the report", 1, app)
-        await_logged("Leading in term", 1, app)
-        assert n_logged("The report failed", app) == 0
+def test_report_and_leader_run_on_one_instance_and_show_in_the_dashboard(apps):
+    await_logged("Built the report", 1, *apps)
+    await_logged("Polling the outbox", 2, *apps)
+    [leader] = (app for app in apps if n_logged("Polling the outbox", app))
+    assert "<title>pawl" in reply(curl(leader.port, "/locks", "--location"))[1]
+    assert "lock:outbox" in reply(curl(leader.port, "/locks/api/locks"))[1]
+    leader.terminate()
+    await_logged("Polling the outbox", 1, *(app for app in apps if app is not leader))
+    reports = [
+        line for app in apps for line in re.findall("Built the report.*", app.log.read_text())
+    ]
+    assert len(reports) == len(set(reports))
 
 
-def test_report_runs_once_until_its_minimum_hold_ends(apps, redis):
-    for runs in (1, 2):
-        await_logged("Built the report", runs, *apps)
-        for app in apps:
-            await_logged("Skipped the report", n_logged("Skipped the report", app) + 2, app)
-        assert n_logged("Built the report", *apps) == runs
-        assert "min-hold" in pawl(redis, "ls", code=0).out
-        pawl(redis, "break", "--yes", "lock:report", code=0)
-
-
-def test_failing_leader_does_not_stop_its_host(apps, tmp_path):
-    (tmp_path / "fail").touch()
-    for app in apps:
-        await_logged("is not the leader", 2, app)
-        assert n_logged("The work failed", app) > 0
-
-
-def test_one_instance_leads_and_the_other_takes_over(apps, redis):
-    def await_leader(term):
-        await_logged("Leading in term", term, *apps)
-        await_true(lambda: n_waiters(redis, "lock:scheduler") == 1, "a standby", DEADLINE_S)
-        [leader] = (
-            app
-            for app in apps
-            if n_logged("Leading in term", app) > n_logged("is not the leader", app)
-        )
-        return leader
-
-    leader = await_leader(1)
-    pawl(redis, "break", "--yes", "lock:scheduler", code=0)
-    await_logged("is not the leader", 1, leader)
-    await_leader(2).terminate()
-    await_logged("Leading in term", 3, *apps)
+def test_retry_of_a_failed_hangfire_job_does_the_work(command, redis, tmp_path):
+    with running_app([*command, "--Hangfire=on"], redis, tmp_path / "log", cwd=tmp_path) as app:
+        assert reply(curl(app.port, "/invoices"))[0] == 200
+        await_true(lambda: reply(curl(app.port, "/succeeded"))[1] == "1", "the retry", DEADLINE_S)
+        assert n_logged("Sent the invoices", app) == 1

@@ -43,6 +43,32 @@ app.Urls.Add("http://127.0.0.1:0");
 await app.StartAsync();
 Console.WriteLine(await new HttpClient(new HttpClientHandler { UseProxy = false }).GetStringAsync($"{app.Urls.Single()}/1"));
 """
+HOSTED = """using Pawl.Scheduling;
+var builder = WebApplication.CreateBuilder();
+builder.Logging.ClearProviders();
+builder.Services.AddPawl(args[0]).AddLeaderService<Work>("leader").AddScheduledJob<Work>("job", "* * * * * *");
+var app = builder.Build();
+app.MapPawlDashboard("/locks").AllowAnonymous();
+app.Urls.Add("http://127.0.0.1:0");
+await app.StartAsync();
+await Task.WhenAll(Work.Led.Task, Work.Ran.Task).WaitAsync(TimeSpan.FromMinutes(1));
+var http = new HttpClient(new HttpClientHandler { UseProxy = false });
+foreach (var (path, text) in new[] { ("", "<title>"), ("/zh_CN.json", "healthy"), ("/api/locks", "leader"), ("/api/doctor", "AOF") })
+{
+    if (!(await http.GetStringAsync($"{app.Urls.Single()}/locks{path}")).Contains(text))
+        throw new InvalidDataException(path);
+}
+Console.WriteLine($"token shown on {Environment.Version}");
+await app.StopAsync();
+
+class Work : BackgroundService, IScheduledJob
+{
+    public static readonly TaskCompletionSource Led = new(), Ran = new();
+    public Task RunAsync(ScheduledRun run, CancellationToken ct) => Task.Run(Ran.TrySetResult);
+    protected override Task ExecuteAsync(CancellationToken ct) => Task.Run(Led.TrySetResult);
+}
+"""
+HOSTED_PACKAGES = ["Pawl.AspNetCore", "Pawl.Scheduling"]
 # .NET needs a C++ runtime, and Debian has none for musl. musl can load conda-forge's if this stands
 # in for glibc. The last function skips thread-local destructors: with that C++ runtime, a .NET
 # program that ends a thread crashes otherwise, also without pawl.
@@ -88,12 +114,22 @@ def test_portable_application_on_linux(console):
         assert_holds_lock(dotnet_sdk.find(), "app.dll", cwd=output, url=store.url)
 
 
-@needs("win-x64")
-def test_portable_application_under_wine(console):
+def windows_command():
     runtime = cache.conda(
         "windows-dotnet", "--platform=win-64", "dotnet-runtime=10", "dotnet-aspnetcore=10"
     )
-    command = [*runners.wine(), runtime / "dotnet/dotnet.exe", "app.dll"]
+    return [*runners.wine(), runtime / "dotnet/dotnet.exe", "app.dll"]
+
+
+@needs("win-x64")
+def test_leader_job_and_dashboard_under_wine(tmp_path):
+    app = dotnet_sdk.Application(tmp_path, PACKAGES, HOSTED, HOSTED_PACKAGES)
+    assert_holds_lock(*windows_command(), cwd=app.publish())
+
+
+@needs("win-x64")
+def test_portable_application_under_wine(console):
+    command = windows_command()
     assert_holds_lock(*command, cwd=console.publish())
     done = run(*command, "zookeeper://localhost", cwd=console.output)
     assert done.returncode != 0 and "ZooKeeper is not available on Windows" in done.stderr
@@ -105,6 +141,7 @@ def test_portable_application_under_wine(console):
     [
         pytest.param(CONSOLE, ["Pawl"], id="console"),
         pytest.param(WEB, ["Pawl.AspNetCore", "Pawl.DistributedLock"], id="web"),
+        pytest.param(HOSTED, HOSTED_PACKAGES, id="hosted"),
     ],
 )
 def test_dotnet_8(code, packages, tmp_path):
@@ -168,6 +205,7 @@ def test_metadata_names_the_licenses_of_bundled_code():
         ("Pawl", library.license_expression(BUILT)),
         ("Pawl.AspNetCore", "MIT"),
         ("Pawl.DistributedLock", "MIT"),
+        ("Pawl.Scheduling", "MIT"),
     ]:
         with zipfile.ZipFile(PACKAGES / f"{name}.{VERSION}.nupkg") as package:
             assert f">{license}</license>" in package.read(f"{name}.nuspec").decode()

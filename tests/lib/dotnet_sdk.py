@@ -100,6 +100,14 @@ def assembly(name, artifacts=ARTIFACTS):
     return artifacts / f"bin/{name}/release/{name}.dll"
 
 
+def host_command():
+    """Build tests/bindings/dotnet_host, and return the command that starts it."""
+    if os.environ.get("PAWL_SANITIZE"):
+        raise unittest.SkipTest(".NET cannot load an instrumented library")
+    build("tests/bindings/dotnet/Tests.csproj")
+    return [find(), assembly("TestHost")]
+
+
 def forget_packages():
     """Remove earlier builds of pawl from NuGet's cache, because they have the same version."""
     for earlier in NUGET_CACHE.glob("pawl*"):

@@ -1,3 +1,5 @@
+using System.Collections.ObjectModel;
+
 namespace Pawl;
 
 /// <summary>Shows and force-releases locks, whichever process holds them, and checks the store. Thread-safe.</summary>
@@ -7,13 +9,17 @@ namespace Pawl;
 /// </remarks>
 public interface ILockAdmin
 {
+    /// <summary>The address of the store, without its secrets.</summary>
+    string Address { get; }
+
     /// <summary>Gets the holders and waiters of a lock, or null if nobody holds it.</summary>
     Task<LockInfo?> InspectAsync(string name, CancellationToken cancellationToken = default);
 
     /// <summary>Lists the held locks, sorted by name. It scans the store, so keep it out of hot paths.</summary>
     /// <param name="pattern">A glob with <c>*</c>, <c>?</c> and <c>[...]</c>.</param>
+    /// <param name="maxKeys">Stops after about this many keys of the store, locks or not. 0 means no limit.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
-    Task<IReadOnlyList<LockInfo>> ListAsync(string pattern = "*", CancellationToken cancellationToken = default);
+    Task<LockList> ListAsync(string pattern = "*", int maxKeys = 0, CancellationToken cancellationToken = default);
 
     /// <summary>Ends a lock. Its holder is notified at its next renewal, or at once if it uses this provider.</summary>
     /// <param name="name">The lock name.</param>
@@ -30,9 +36,10 @@ public interface ILockAdmin
     /// <summary>Checks whether the store is configured safely for locks, as <c>pawl doctor</c> does.</summary>
     /// <remarks>It sends about 50 requests to each server, and writes a temporary key.</remarks>
     /// <param name="production">Also requires TLS and a password, and warns if a safety check cannot run.</param>
+    /// <param name="readOnly">Skips the checks that write.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
     /// <returns>The report, whatever it finds. If no server can be checked, the method throws.</returns>
-    Task<StoreReport> DiagnoseAsync(bool production = false, CancellationToken cancellationToken = default);
+    Task<StoreReport> DiagnoseAsync(bool production = false, bool readOnly = false, CancellationToken cancellationToken = default);
 }
 
 /// <summary>How a lock is held.</summary>
@@ -46,6 +53,16 @@ public enum LockMode
 
     /// <summary>Up to a limit of owners.</summary>
     Semaphore,
+}
+
+/// <summary>The result of <see cref="ILockAdmin.ListAsync"/>.</summary>
+public sealed class LockList(IList<LockInfo> locks) : ReadOnlyCollection<LockInfo>(locks)
+{
+    /// <summary>True if the scan stopped at its limit of keys, so that locks may be missing.</summary>
+    public bool IsTruncated { get; init; }
+
+    /// <summary>The number of locks that are left out, because a newer version of pawl wrote them.</summary>
+    public int UnreadableCount { get; init; }
 }
 
 /// <summary>A snapshot of a held lock.</summary>
@@ -122,6 +139,9 @@ public sealed class LockWaiter
     /// <summary>Its process id on that machine.</summary>
     public long ProcessId { get; init; }
 
+    /// <summary>How it wants to hold the lock.</summary>
+    public LockMode Mode { get; init; }
+
     /// <summary>The time since it asked for the lock.</summary>
     public TimeSpan WaitingFor { get; init; }
 }
@@ -152,6 +172,9 @@ public sealed class LockHolder
 
     /// <summary>The time since the grant.</summary>
     public TimeSpan? HeldFor { get; init; }
+
+    /// <summary>The full length of its lease.</summary>
+    public TimeSpan? Lease { get; init; }
 
     /// <summary>The time until its lease ends, or null if it never does.</summary>
     public TimeSpan? Remaining { get; init; }

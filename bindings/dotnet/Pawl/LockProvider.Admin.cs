@@ -5,6 +5,9 @@ namespace Pawl;
 public sealed partial class LockProvider : ILockAdmin
 {
     /// <inheritdoc/>
+    public string Address { get; }
+
+    /// <inheritdoc/>
     public Task<LockInfo?> InspectAsync(string name, CancellationToken cancellationToken = default)
     {
         CheckAdminCall(name, cancellationToken);
@@ -12,10 +15,11 @@ public sealed partial class LockProvider : ILockAdmin
     }
 
     /// <inheritdoc/>
-    public Task<IReadOnlyList<LockInfo>> ListAsync(string pattern = "*", CancellationToken cancellationToken = default)
+    public Task<LockList> ListAsync(string pattern = "*", int maxKeys = 0, CancellationToken cancellationToken = default)
     {
         CheckAdminCall(pattern, cancellationToken);
-        return Task.Run(() => List(pattern)).WaitAsync(cancellationToken);
+        ArgumentOutOfRangeException.ThrowIfNegative(maxKeys);
+        return Task.Run(() => List(pattern, maxKeys)).WaitAsync(cancellationToken);
     }
 
     /// <inheritdoc/>
@@ -28,11 +32,19 @@ public sealed partial class LockProvider : ILockAdmin
     }
 
     /// <inheritdoc/>
-    public Task<StoreReport> DiagnoseAsync(bool production = false, CancellationToken cancellationToken = default)
+    public Task<StoreReport> DiagnoseAsync(bool production = false, bool readOnly = false, CancellationToken cancellationToken = default)
     {
         ObjectDisposedException.ThrowIf(IsDisposed, this);
         cancellationToken.ThrowIfCancellationRequested();
-        return Task.Run(() => Diagnose(production)).WaitAsync(cancellationToken);
+        return Task.Run(() => Diagnose(production, readOnly)).WaitAsync(cancellationToken);
+    }
+
+    private static unsafe string Redact(string url)
+    {
+        const int Size = 1024;
+        var text = stackalloc byte[Size];
+        Native.pawl_url_redact(url, flags: 0, text, Size);
+        return Native.Text((nint)text);
     }
 
     private void CheckAdminCall(string name, CancellationToken cancellationToken)
@@ -56,19 +68,20 @@ public sealed partial class LockProvider : ILockAdmin
     private unsafe int StartInspect(string name, nint arg) =>
         Native.pawl_inspect_async(Client.Pointer, name, &NativeCall.OnObject, arg);
 
-    private unsafe IReadOnlyList<LockInfo> List(string pattern)
+    private unsafe LockList List(string pattern, int maxKeys)
     {
-        Result.Of(Native.pawl_list(Client.Pointer, pattern, flags: 0, maxKeys: 0, out var list)).ThrowIfFailed();
+        Result.Of(Native.pawl_list(Client.Pointer, pattern, flags: 0, maxKeys, out var list)).ThrowIfFailed();
         var locks = new LockInfo[list->n_locks];
         for (var i = 0; i < locks.Length; i++)
             locks[i] = Copy((nint)list->locks[i]);
+        var copy = new LockList(locks) { IsTruncated = list->truncated != 0, UnreadableCount = (int)list->n_unreadable };
         Native.pawl_lock_list_free(list);
-        return locks;
+        return copy;
     }
 
-    private unsafe StoreReport Diagnose(bool production)
+    private unsafe StoreReport Diagnose(bool production, bool readOnly)
     {
-        var flags = production ? Native.DIAGNOSE_PRODUCTION : 0;
+        var flags = (production ? Native.DIAGNOSE_PRODUCTION : 0) | (readOnly ? Native.DIAGNOSE_READ_ONLY : 0);
         Result.Of(Native.pawl_diagnose(Client.Pointer, flags, out var report)).ThrowIfFailed();
         var findings = new StoreFinding[report->n_findings];
         for (var i = 0; i < findings.Length; i++)
@@ -104,12 +117,7 @@ public sealed partial class LockProvider : ILockAdmin
         return new()
         {
             Name = Marshal.PtrToStringUTF8(info->name, (int)info->name_len),
-            Mode = info->mode switch
-            {
-                Native.MODE_SHARED => LockMode.Shared,
-                Native.MODE_SEMAPHORE => LockMode.Semaphore,
-                _ => LockMode.Exclusive,
-            },
+            Mode = ToMode(info->mode),
             Limit = info->limit == 0 ? null : info->limit,
             IsForeign = info->kind != Native.KIND_PAWL,
             Holders = holders,
@@ -119,12 +127,21 @@ public sealed partial class LockProvider : ILockAdmin
         };
     }
 
-    private static StoreFinding Copy(in Native.Finding finding) => new()
+    private static LockMode ToMode(int mode) => mode switch
+    {
+        Native.MODE_SHARED => LockMode.Shared,
+        Native.MODE_SEMAPHORE => LockMode.Semaphore,
+        _ => LockMode.Exclusive,
+    };
+
+    private static unsafe StoreFinding Copy(in Native.Finding finding) => new()
     {
         Id = Native.Text(finding.id),
         Severity = (FindingSeverity)finding.severity,
         Server = Native.Text(finding.server),
         Message = Native.Text(finding.message),
+        Format = Native.Text(finding.format),
+        Arguments = Array.ConvertAll(new Span<nint>((void*)finding.args, (int)finding.n_args).ToArray(), Native.Text),
         Fix = Native.Text(finding.fix),
     };
 
@@ -133,6 +150,7 @@ public sealed partial class LockProvider : ILockAdmin
         Owner = Native.Text(waiter.owner),
         Host = Native.Text(waiter.host),
         ProcessId = waiter.pid,
+        Mode = ToMode(waiter.mode),
         WaitingFor = TimeSpan.FromMilliseconds(waiter.waiting_ms),
     };
 
@@ -146,6 +164,7 @@ public sealed partial class LockProvider : ILockAdmin
         HasMaxHold = holder.hard_deadline_ms != 0,
         FencingToken = holder.token,
         HeldFor = holder.held_ms < 0 ? null : TimeSpan.FromMilliseconds(holder.held_ms),
+        Lease = holder.lease_ms <= 0 ? null : TimeSpan.FromMilliseconds(holder.lease_ms),
         Remaining = holder.remaining_ms < 0 ? null : TimeSpan.FromMilliseconds(holder.remaining_ms),
         IsRevoked = holder.revoked != 0,
     };

@@ -31,7 +31,12 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         Logger = logger ?? NullLogger.Instance;
         Telemetry = Telemetry.For(meterFactory);
         Client = new(url, options, Logger);
+        Address = Redact(url);
+        SupportsMinHold = (Native.pawl_client_capabilities(Client.Pointer) & Native.CAP_MIN_HOLD) != 0;
     }
+
+    /// <summary>Whether the store supports <see cref="LockRequest.MinHold"/>. It depends only on the address.</summary>
+    public bool SupportsMinHold { get; }
 
     internal TimeSpan WaitTimeout { get; }
     internal ILogger Logger { get; }

@@ -34,6 +34,12 @@ public sealed class StoreFinding
     /// <summary>What was observed, in English.</summary>
     public required string Message { get; init; }
 
+    /// <summary>For translation: <see cref="Message"/> with <c>%s</c> in place of each of the <see cref="Arguments"/>.</summary>
+    public string Format { get; init; } = "";
+
+    /// <summary>The values in the message.</summary>
+    public IReadOnlyList<string> Arguments { get; init; } = [];
+
     /// <summary>What to do, in English. May be empty.</summary>
     public string Fix { get; init; } = "";
 

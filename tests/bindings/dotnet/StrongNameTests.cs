@@ -4,6 +4,7 @@ public sealed class StrongNameTests
     [Theory]
     [InlineData(typeof(LockProvider))]
     [InlineData(typeof(Pawl.AspNetCore.LockAttribute))]
+    [InlineData(typeof(Pawl.Scheduling.IScheduledJob))]
     [InlineData(typeof(Pawl.DistributedLock.PawlDistributedSynchronizationProvider))]
     public void AssemblyKeepsItsPublicKey(Type type) =>
         Assert.EndsWith("PublicKeyToken=12ae45028298a5b8", type.Assembly.FullName);

@@ -1,4 +1,4 @@
-"""pawl-dashboard on real stores: the API, access control, and the page in Chromium."""
+"""pawl-dashboard and MapPawlDashboard on real stores: the API, access control, and the page in Chromium."""
 
 import contextlib
 import http.client
@@ -15,6 +15,7 @@ from pathlib import Path
 
 import pytest
 
+import dotnet_sdk
 from browser import chromium
 from cases import BUILD
 from pawl_cli import environment, pawl
@@ -35,6 +36,9 @@ def until(condition):
 
 
 class Dashboard(Member):
+    base = ""
+    break_command = "pawl break --token"
+
     def __init__(self, folder, url, *options, interval="100ms", config=os.devnull):
         self.port = free_port()
         store = ["--url", url] if url else []
@@ -52,12 +56,25 @@ class Dashboard(Member):
 
     def get(self, path, method="GET", **headers):
         with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port)) as connection:
-            connection.request(method, path, headers=headers)
+            connection.request(method, self.base + path, headers=headers)
             response = connection.getresponse()
             return response.status, response.read().decode()
 
     def api(self, path):
         return json.loads(until(lambda: (r := self.get(f"/api/{path}"))[0] == 200 and r[1]))
+
+
+class EmbeddedDashboard(Dashboard):
+    """In an ASP.NET Core application, under a path base and with a keyed provider."""
+
+    base = "/shop/locks"
+    break_command = "ForceReleaseAsync("
+
+    def __init__(self, folder, url):
+        command, self.port = dotnet_sdk.host_command(), free_port()
+        command += [f"--ConnectionStrings:Redis={url}", f"--urls=http://127.0.0.1:{self.port}"]
+        log, env = folder / "application.log", dotnet_sdk.ENVIRONMENT
+        Member.__init__(self, command, log, lambda: self.get("/"), env, cwd=folder)
 
 
 @contextlib.contextmanager
@@ -272,12 +289,58 @@ def test_invalid_setting(option, message):
 
 
 @pytest.mark.slow
-def test_page(redis, tmp_path):
+def test_both_servers_send_the_same_data(redis, tmp_path):
+    def stable(value, key=""):
+        if isinstance(value, dict):
+            return {name: stable(item, name) for name, item in value.items()}
+        if isinstance(value, list):
+            return list(map(stable, value))
+        return type(value) if key.endswith("_ms") or key == "break_command" else value
+
+    def checks(board):
+        return {(f["id"], *sorted(f)) for f in board.api("doctor")["findings"]}
+
+    with job(redis.url, "cron", "done", "--min-hold=5m") as process:
+        process.communicate()
+    add_foreign_locks(redis, 2)
+    write_lock_of_newer_format(redis, "newer")
+    with contextlib.ExitStack() as running:
+        native = running.enter_context(Dashboard(tmp_path, redis.url))
+        embedded = running.enter_context(EmbeddedDashboard(tmp_path, redis.url))
+        for arguments in (("doc", "reader", "--shared"), ("pool", "permit", "--limit=3")):
+            running.enter_context(job(redis.url, *arguments)).stdout.readline()
+        running.enter_context(job(redis.url, "doc", "writer"))
+        until(lambda: native.api("locks?contended=1")["matched"] == 1)
+        for query in ("", "contended=1", "q=PERMIT", "name=doc", "offset=1&limit=2"):
+            assert stable(embedded.api(f"locks?{query}")) == stable(native.api(f"locks?{query}"))
+        for path in ("/zh_CN.json", "/api/locks?limit=-1"):
+            assert json.loads(embedded.get(path)[1]) == json.loads(native.get(path)[1])
+        assert checks(embedded) == checks(native)
+
+
+@pytest.mark.slow
+def test_embedded_dashboard_shares_its_scans_writes_nothing_and_hides_the_password(redis, tmp_path):
+    redis("ACL", "SETUSER", "viewer", "on", ">hunter2", "~*", "&*", "+@all")
+    url = redis.url.replace("://", "://viewer:hunter2@")
+    with EmbeddedDashboard(tmp_path, url) as board, ThreadPoolExecutor(20) as pool:
+        started = time.monotonic()
+        replies = list(pool.map(board.api, ["locks", "doctor"] * 100))
+        info = str(redis("INFO", "all"))
+        assert (
+            int(re.search(r"cmdstat_scan:calls=(\d+)", info)[1]) <= 3 + time.monotonic() - started
+        )
+        assert "rdb_changes_since_last_save:0" in info
+        redis.kill()
+        failure = until(lambda: (reply := board.get("/api/locks"))[0] == 503 and reply)
+        assert "hunter2" not in f"{replies}{failure}{board.log.read_text()}"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", [Dashboard, EmbeddedDashboard])
+def test_page(redis, tmp_path, server):
     (tmp_path / "token").write_text(TOKEN)
-    with (
-        Dashboard(tmp_path, redis.url, "--token-file", tmp_path / "token") as board,
-        chromium() as driver,
-    ):
+    token_options = ["--token-file", tmp_path / "token"] if server is Dashboard else []
+    with server(tmp_path, redis.url, *token_options) as board, chromium() as driver:
 
         def find(selector):
             return driver.find_element("css selector", selector)
@@ -285,9 +348,10 @@ def test_page(redis, tmp_path):
         def shows(selector, text):
             until(lambda: text in find(selector).text)
 
-        driver.get(f"http://127.0.0.1:{board.port}/")
-        shows("#login", "Access token")
-        find("#token").send_keys(TOKEN + "\n")
+        driver.get(f"http://127.0.0.1:{board.port}{board.base}")
+        if token_options:
+            shows("#login", "Access token")
+            find("#token").send_keys(TOKEN + "\n")
         shows("#locks", "No locks are held")
         with job(redis.url, HOSTILE, "<img src=holder>"):
             shows("#locks", HOSTILE)
@@ -298,7 +362,7 @@ def test_page(redis, tmp_path):
                     "<img src=holder>",
                     "<img src=waiter>",
                     "healthy",
-                    "pawl break --token",
+                    board.break_command,
                 ):
                     shows("#detail", text)
                 assert not driver.find_elements("tag name", "img")

@@ -46,4 +46,16 @@ internal static partial class Log
         "Lock {LockName} was released while its TransactionScope was still open, so it does not cover the commit. Use "
         + "IScopedLocks.RunAndHoldAsync, or begin and end the transaction inside the lock. This is logged only once")]
     public static partial void ReleasedBeforeCommit(this ILogger logger, string lockName);
+
+    [LoggerMessage(10, LogLevel.Information, "{Service} starts when this instance gets lock {LockName}")]
+    public static partial void LeaderWaiting(this ILogger logger, string service, string lockName);
+
+    [LoggerMessage(11, LogLevel.Information, "Starting {Service}: this instance has lock {LockName} with token {FencingToken}")]
+    public static partial void LeaderStarting(this ILogger logger, string service, string lockName, long fencingToken);
+
+    [LoggerMessage(12, LogLevel.Information, "{Service} has finished. This instance keeps lock {LockName}, so that no other repeats it")]
+    public static partial void LeaderFinished(this ILogger logger, string service, string lockName);
+
+    [LoggerMessage(13, LogLevel.Error, "{Service} or its lock {LockName} failed, so this instance is not the leader")]
+    public static partial void LeaderFailed(this ILogger logger, Exception error, string service, string lockName);
 }

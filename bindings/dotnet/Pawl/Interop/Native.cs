@@ -23,7 +23,7 @@ internal static unsafe partial class Native
     public const int SQL_TABLE = 0, SQL_CLAIM = 1, SQL_CHECK = 2;
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
-    public const uint NO_RENEW = 1, FORCE_NOW = 1, DIAGNOSE_PRODUCTION = 2;
+    public const uint NO_RENEW = 1, FORCE_NOW = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
     public const long FOREVER = -1, NO_WAIT = -2, NO_GRACE = -2;
     public const long LEASE_MIN_MS = 100, LEASE_MAX_MS = 3600000, WAIT_MAX_MS = 604800000, MAX_HOLD_MAX_MS = 2592000000;
 
@@ -147,6 +147,10 @@ internal static unsafe partial class Native
     public static partial void pawl_client_detach(nint client);
     [LibraryImport(Library)]
     public static partial int pawl_client_dispatch(ClientPointer client, long waitMs);
+    [LibraryImport(Library)]
+    public static partial uint pawl_client_capabilities(ClientPointer client);
+    [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
+    public static partial int pawl_url_redact(string url, uint flags, byte* buffer, nuint size);
     [LibraryImport(Library)]
     public static partial int pawl_client_wake(ClientPointer client);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]

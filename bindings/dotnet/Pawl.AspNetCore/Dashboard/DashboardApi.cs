@@ -1,0 +1,155 @@
+using System.Text.Encodings.Web;
+using System.Text.Json;
+using System.Text.Json.Nodes;
+using Microsoft.AspNetCore.Http;
+
+namespace Pawl.AspNetCore;
+
+/// <summary>The JSON of dashboard/api.c. It is built from nodes, so the application's JSON options do not affect it.</summary>
+internal sealed class DashboardApi(ILockAdmin admin)
+{
+    private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000;
+    private static readonly string[] Severities = ["ok", "info", "skipped", "warn", "fail"];
+
+    private readonly SharedScan<LockList> locks = new(() => admin.ListAsync(maxKeys: MaxKeys), TimeSpan.FromSeconds(1));
+    private readonly SharedScan<StoreReport> report = new(() => admin.DiagnoseAsync(readOnly: true), TimeSpan.FromMinutes(1));
+
+    public static Task SendProblemAsync(HttpContext http, int status, string message) =>
+        SendAsync(http, status, new() { ["status"] = status, ["message"] = message });
+
+    public Task SendLocksAsync(HttpContext http) => ServeAsync(http, locks, all => PageJson(all, http.Request.Query));
+
+    public Task SendReportAsync(HttpContext http) => ServeAsync(http, report, result => new()
+    {
+        ["worst"] = Severities[(int)result.Worst],
+        ["findings"] = new JsonArray([.. result.Findings.Select(FindingJson)]),
+    });
+
+    private async Task ServeAsync<T>(HttpContext http, SharedScan<T> scan, Func<T, JsonObject> toJson)
+    {
+        try
+        {
+            await SendAsync(http, StatusCodes.Status200OK, toJson(await scan.GetAsync().WaitAsync(http.RequestAborted)));
+        }
+        catch (BadHttpRequestException error)
+        {
+            await SendProblemAsync(http, error.StatusCode, error.Message);
+        }
+        catch (PawlException error)
+        {
+            const int Status = StatusCodes.Status503ServiceUnavailable;
+            var parts = error.Message.Split(": ", 2); // the page can translate the first part
+            await SendAsync(http, Status, new()
+            {
+                ["status"] = Status,
+                ["message"] = parts[0],
+                ["detail"] = parts.ElementAtOrDefault(1) ?? "",
+                ["store"] = admin.Address,
+            });
+        }
+    }
+
+    private static Task SendAsync(HttpContext http, int status, JsonObject body) =>
+        Results.Text(body.ToJsonString(), "application/json", statusCode: status).ExecuteAsync(http);
+
+    private JsonObject PageJson(LockList all, IQueryCollection query)
+    {
+        var (offset, limit) = (Count("offset", 0, int.MaxValue), Count("limit", DefaultPageSize, MaxPageSize));
+        var (minWaiters, search, exact) = (Count("contended", 0, 1), query["q"].ToString(), (string?)query["name"]);
+        var matches = (
+            from info in all
+            where info.WaiterCount >= minWaiters && (exact is null || info.Name == exact)
+            where Matches(info.Name) || info.Holders.Any(holder => Matches(holder.Owner) || Matches(holder.Host))
+            let worst = WorstHolder(info)
+            orderby worst.State > LockHolderState.Foreign ? worst.State : default descending, worst.HeldFor descending
+            select info).ToList();
+        return new()
+        {
+            ["store"] = admin.Address,
+            ["age_ms"] = Ms(locks.Age),
+            ["truncated"] = all.IsTruncated,
+            ["n_unreadable"] = all.UnreadableCount,
+            ["totals"] = TotalsJson(all),
+            ["matched"] = matches.Count,
+            ["locks"] = new JsonArray([.. matches.Skip(offset).Take(limit).Select(LockJson)]),
+        };
+
+        bool Matches(string text) => text.Contains(search, StringComparison.OrdinalIgnoreCase);
+
+        int Count(string name, int fallback, int max) => !query.TryGetValue(name, out var text) ? fallback
+            : int.TryParse(text, out var count) && count >= 0 && count <= max ? count
+            : throw new BadHttpRequestException($"{name} is '{text}'; expected 0 to {max}");
+    }
+
+    private static JsonObject TotalsJson(LockList all)
+    {
+        // A minimum hold is not running work.
+        var holds = from info in all from holder in info.Holders where holder.HoldCount > 0 select (info.Name, Ms: Ms(holder.HeldFor));
+        var longest = holds.Prepend((Name: "", Ms: 0L)).MaxBy(hold => hold.Ms);
+        return new()
+        {
+            ["locks"] = all.Count,
+            ["holders"] = all.Sum(info => info.HolderCount),
+            ["waiters"] = all.Sum(info => info.WaiterCount),
+            ["longest_hold_name"] = longest.Name,
+            ["longest_hold_ms"] = longest.Ms,
+            ["longest_wait_ms"] = all.SelectMany(info => info.Waiters).Select(waiter => Ms(waiter.WaitingFor)).Prepend(0).Max(),
+        };
+    }
+
+    private static JsonObject LockJson(LockInfo info) => new()
+    {
+        ["name"] = info.Name,
+        ["state"] = Word(WorstHolder(info).State),
+        ["mode"] = Word(info.Mode),
+        ["limit"] = info.Limit ?? 0,
+        ["n_holders"] = info.HolderCount,
+        ["n_waiters"] = info.WaiterCount,
+        ["holders"] = new JsonArray([.. info.Holders.Select(holder => HolderJson(info, holder))]),
+        ["waiters"] = new JsonArray([.. info.Waiters.Select(WaiterJson)]),
+    };
+
+    private static JsonObject HolderJson(LockInfo info, LockHolder holder) => new()
+    {
+        ["owner"] = holder.Owner,
+        ["host"] = holder.Host,
+        ["pid"] = holder.ProcessId,
+        ["state"] = Word(holder.State),
+        ["count"] = holder.HoldCount,
+        ["token"] = holder.FencingToken,
+        ["held_ms"] = Ms(holder.HeldFor),
+        ["remaining_ms"] = Ms(holder.Remaining),
+        ["lease_ms"] = Ms(holder.Lease),
+        // The pawl command may not exist on this platform. ILockAdmin does not remove a foreign lock.
+        ["break_command"] = info.IsForeign ? "" : "await lockAdmin.ForceReleaseAsync("
+            + $"\"{JavaScriptEncoder.UnsafeRelaxedJsonEscaping.Encode(info.Name)}\", fencingToken: {holder.FencingToken});",
+    };
+
+    private static JsonObject WaiterJson(LockWaiter waiter) => new()
+    {
+        ["owner"] = waiter.Owner,
+        ["host"] = waiter.Host,
+        ["pid"] = waiter.ProcessId,
+        ["mode"] = Word(waiter.Mode),
+        ["waiting_ms"] = Ms(waiter.WaitingFor),
+    };
+
+    private static JsonObject FindingJson(StoreFinding finding) => new()
+    {
+        ["severity"] = Severities[(int)finding.Severity],
+        ["id"] = finding.Id,
+        ["server"] = finding.Server,
+        ["message"] = finding.Message,
+        ["fix"] = finding.Fix,
+        ["format"] = finding.Format,
+        ["args"] = new JsonArray([.. finding.Arguments.Select(argument => (JsonNode)argument)]),
+    };
+
+    /// <summary>The states are in order of urgency, except that any running holder matters more than a minimum hold.</summary>
+    private static LockHolder WorstHolder(LockInfo info) =>
+        info.Holders.MaxBy(holder => holder.State == LockHolderState.MinHold ? -1 : (int)holder.State)!;
+
+    private static long Ms(TimeSpan? duration) => (long)(duration?.TotalMilliseconds ?? -1);
+
+    private static string Word(Enum value) => JsonNamingPolicy.KebabCaseLower.ConvertName(value.ToString());
+}

@@ -1,0 +1,25 @@
+using Microsoft.Extensions.Logging;
+
+namespace Pawl.Scheduling;
+
+/// <summary>The events of the category "Pawl.Scheduling".</summary>
+internal static partial class JobLog
+{
+    [LoggerMessage(40, LogLevel.Information, "Job {LockName} runs next at {DueTime:yyyy-MM-dd HH:mm:ss zzz} (time zone {TimeZone})")]
+    public static partial void JobScheduled(this ILogger logger, string lockName, DateTimeOffset dueTime, string timeZone);
+
+    [LoggerMessage(41, LogLevel.Information, "Job {LockName} has finished its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
+    public static partial void JobFinished(this ILogger logger, string lockName, DateTimeOffset dueTime);
+
+    [LoggerMessage(42, LogLevel.Debug, "Job {LockName}: another instance has the run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
+    public static partial void JobClaimedElsewhere(this ILogger logger, string lockName, DateTimeOffset dueTime);
+
+    [LoggerMessage(43, LogLevel.Warning, "Job {LockName} is delayed in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}: {Reason}")]
+    public static partial void JobDelayed(this ILogger logger, string lockName, DateTimeOffset dueTime, string reason);
+
+    [LoggerMessage(44, LogLevel.Warning, "Job {LockName} missed its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}: {Reason}")]
+    public static partial void JobMissed(this ILogger logger, string lockName, DateTimeOffset dueTime, string reason);
+
+    [LoggerMessage(45, LogLevel.Error, "Job {LockName} failed in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}, which is not repeated")]
+    public static partial void JobFailed(this ILogger logger, Exception error, string lockName, DateTimeOffset dueTime);
+}

@@ -1,0 +1,88 @@
+using System.Diagnostics.CodeAnalysis;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Logging;
+
+namespace Pawl;
+
+/// <summary>Competes for a lock until shutdown, and runs the application's hosted service during each term.</summary>
+internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks, LockRequest request,
+    [DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)] Type serviceType) : BackgroundService
+{
+    private static readonly TimeSpan FirstDelay = TimeSpan.FromSeconds(1), LongestDelay = TimeSpan.FromSeconds(30);
+
+    [DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)]
+    private readonly Type type = serviceType;
+    private readonly ILogger logger = root.GetRequiredService<ILoggerFactory>().CreateLogger("Pawl");
+    private readonly TimeProvider time = root.GetService<TimeProvider>() ?? TimeProvider.System;
+
+    protected override async Task ExecuteAsync(CancellationToken stoppingToken)
+    {
+        // Before .NET 10, a service that blocks would otherwise delay the start of the host.
+        await Task.CompletedTask.ConfigureAwait(ConfigureAwaitOptions.ForceYielding);
+        var delay = FirstDelay;
+        while (!stoppingToken.IsCancellationRequested)
+        {
+            var start = time.GetTimestamp();
+            try
+            {
+                logger.LeaderWaiting(type.Name, request.ToString());
+                await locks.RunAsync(request, LeadAsync, Timeout.InfiniteTimeSpan, stoppingToken);
+            }
+            catch (OperationCanceledException) when (stoppingToken.IsCancellationRequested)
+            {
+                return;
+            }
+            catch (Exception error)
+            {
+                logger.LeaderFailed(error, type.Name, request.ToString());
+            }
+            if (time.GetElapsedTime(start) > LongestDelay)
+                delay = FirstDelay;
+            await Task.Delay(delay, time, stoppingToken).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+            delay = 2 * delay < LongestDelay ? 2 * delay : LongestDelay;
+        }
+    }
+
+    private async Task LeadAsync(ILockHandle handle, CancellationToken termEnded)
+    {
+        logger.LeaderStarting(type.Name, request.ToString(), handle.FencingToken);
+        await using var scope = root.CreateAsyncScope();
+        var takesHandle = type.GetConstructors().SelectMany(each => each.GetParameters()).Any(each => each.ParameterType == typeof(ILockHandle));
+        var service = (IHostedService)ActivatorUtilities.CreateInstance(scope.ServiceProvider, type, takesHandle ? [handle] : []);
+        await using var asyncDisposal = service as IAsyncDisposable;
+        using var disposal = asyncDisposal is null ? service as IDisposable : null;
+        using var stop = CancellationTokenSource.CreateLinkedTokenSource(termEnded);
+        try
+        {
+            await service.StartAsync(stop.Token); // a BackgroundService links its own token to this one
+            if (service is BackgroundService { ExecuteTask: { } work })
+            {
+                await work.WaitAsync(termEnded);
+                termEnded.ThrowIfCancellationRequested();
+                logger.LeaderFinished(type.Name, request.ToString());
+            }
+            await Task.Delay(Timeout.Infinite, termEnded);
+        }
+        finally
+        {
+            await StopServiceAsync(service, stop);
+        }
+    }
+
+    /// <summary>It has no timeout. If the host gives up first, the lock is left to expire instead of being released.</summary>
+    private static async Task StopServiceAsync(IHostedService service, CancellationTokenSource stop)
+    {
+        try
+        {
+            await service.StopAsync(CancellationToken.None);
+        }
+        finally
+        {
+            // An override of StopAsync can fail, or return while the work is still running.
+            await stop.CancelAsync().ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+            if (service is BackgroundService { ExecuteTask: { } work })
+                await work;
+        }
+    }
+}

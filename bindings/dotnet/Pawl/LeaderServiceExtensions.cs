@@ -1,0 +1,49 @@
+using System.Diagnostics.CodeAnalysis;
+using Microsoft.Extensions.Hosting;
+using Pawl;
+
+namespace Microsoft.Extensions.DependencyInjection;
+
+/// <summary>Runs a hosted service on one instance of the application.</summary>
+public static class LeaderServiceExtensions
+{
+    /// <summary>Like <c>AddHostedService</c>, but the service runs only while this instance holds the lock.</summary>
+    /// <remarks>
+    /// Each term has a new object and its own scope. The service is stopped at a loss and at shutdown, and the lock is
+    /// released after that. An exception is logged and ends the term, and the instance competes again after 1 to 30 s.
+    /// A service that returns keeps the lock, so it runs again only when the leader changes.
+    /// </remarks>
+    /// <typeparam name="TService">
+    /// Usually a <see cref="BackgroundService"/>. For the fencing token, its constructor can take an <see cref="ILockHandle"/>.
+    /// </typeparam>
+    /// <param name="services">The application's services, with <c>AddPawl</c>.</param>
+    /// <param name="name">The lock name.</param>
+    /// <param name="lease">How long a crashed leader blocks the next: 100 ms to 1 hour. Default: <see cref="PawlOptions.Lease"/>.</param>
+    /// <param name="provider">The key that was passed to <c>AddKeyedPawl</c>. Null selects the provider of <c>AddPawl</c>.</param>
+    /// <exception cref="ArgumentException">The name is empty, or the lease is out of range.</exception>
+    /// <exception cref="InvalidOperationException">Another leader service has the same name, and would never run beside it.</exception>
+    public static IServiceCollection AddLeaderService<[DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)] TService>(
+        this IServiceCollection services, string name, TimeSpan? lease = null, string? provider = null)
+        where TService : class, IHostedService
+    {
+        ArgumentException.ThrowIfNullOrEmpty(name);
+        var request = new LockRequest(name) { Lease = lease, MaxHold = Timeout.InfiniteTimeSpan };
+        var registration = new Registration(name, provider);
+        if (services.Any(service => service.ServiceType == typeof(Registration) && registration.Equals(service.ImplementationInstance)))
+            throw new InvalidOperationException($"AddLeaderService was already called with the name '{name}'. Each service needs its own.");
+
+        return services.AddSingleton(registration).AddSingleton<IHostedService>(root =>
+        {
+            if (services.Any(service => service.ServiceType == typeof(IHostedService) && !service.IsKeyedService
+                && service.ImplementationType == typeof(TService)))
+            {
+                throw new InvalidOperationException(
+                    $"{typeof(TService).Name} would also run without lock '{name}'. Remove its AddHostedService.");
+            }
+            var locks = provider is null ? root.GetRequiredService<ILockProvider>() : root.GetRequiredKeyedService<ILockProvider>(provider);
+            return new LeaderElection(root, locks, request, typeof(TService));
+        });
+    }
+
+    private sealed record Registration(string Name, string? Provider);
+}

@@ -1,0 +1,109 @@
+using System.Collections.Concurrent;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Hosting;
+using Pawl.Scheduling;
+
+/// <summary>Leaders and scheduled jobs in one process. test_hosted_services.py has several.</summary>
+public sealed class HostedServiceTests
+{
+    private const string EverySecond = "* * * * * *";
+
+    private readonly ConcurrentQueue<Worker> workers = new();
+
+    private Task<WebApp> StartAsync(Action<IServiceCollection> add, Func<CancellationToken, Task>? work = null, string? url = null) =>
+        WebApp.StartAsync(services => add(services.AddPawl(url ?? NewMemoryUrl(), options => options.MaxHold = Seconds(2))
+            .AddSingleton(workers).AddSingleton(work ?? (_ => Task.CompletedTask))));
+
+    [Fact]
+    public async Task ALeaderIsANewObjectAfterAFailureButIsNotRestartedAfterItReturns()
+    {
+        await using var app = await StartAsync(services => services.AddLeaderService<Worker>("k"),
+            _ => workers.Count == 1 ? throw new OperationCanceledException("a timeout of its own") : Task.CompletedTask);
+        await Eventually(() => workers.Count == 2);
+        Assert.False(await app.Locks.CanEnter("k", Seconds(3)));
+        Assert.Equal([true, false], workers.Select(worker => worker.IsDisposed));
+        Assert.Single(app.Log.Named("LeaderFailed"));
+        Assert.False(app.Host.Lifetime.ApplicationStopping.IsCancellationRequested);
+        await app.Host.StopAsync();
+        Assert.True(await app.Locks.CanEnter("k"));
+    }
+
+    [Fact]
+    public async Task ALeaderThatIgnoresTheShutdownKeepsItsLock()
+    {
+        var finish = new TaskCompletionSource();
+        await using var app = await StartAsync(services => services.AddLeaderService<Worker>("k"), _ => finish.Task);
+        await Eventually(() => !workers.IsEmpty);
+        await app.Host.StopAsync(Short);
+        Assert.False(await app.Locks.CanEnter("k", Short));
+        finish.SetResult();
+        Assert.True(await app.Locks.CanEnter("k", Long));
+    }
+
+    [Fact]
+    public async Task AFailedRunIsNotRetriedAndTheNextHasANewScope()
+    {
+        await using var app = await StartAsync(services => services.AddScheduledJob<Worker>("k", "*/2 * * * * *"),
+            _ => throw new LockStoreException("of another store"));
+        await Eventually(() => app.Log.Named("JobFailed").Count() >= 2);
+        await app.Host.StopAsync();
+        Assert.Distinct(workers.Select(worker => worker.DueTime));
+        Assert.All(workers, worker => Assert.True(worker.IsDisposed));
+    }
+
+    [Theory, InlineData(null), InlineData(1.0)]
+    public async Task ARunOutlastsTheProvidersMaximumHoldAndTheStartOfAShutdown(double? maxHold)
+    {
+        await using var app = await StartAsync(
+            services => services.AddScheduledJob<Worker>("k", EverySecond, options => options.MaxHold = maxHold * Seconds(1)),
+            ct => Task.Delay(maxHold is null ? Seconds(2.5) : Long, ct));
+        await Eventually(() => !workers.IsEmpty);
+        await app.Host.StopAsync();
+        Assert.Equal(maxHold is null ? null : typeof(LockLostException), app.Log.Named("JobFailed").FirstOrDefault()?.Error?.GetType());
+    }
+
+    [Fact]
+    public async Task ARunThatAnOutageOutlastsIsLoggedAsMissed()
+    {
+        await using var app = await StartAsync(services => services.AddScheduledJob<Worker>("k", EverySecond), url: "redis://127.0.0.1:1");
+        await Eventually(() => app.Log.Named("JobMissed").Any(entry => entry.Text.Contains("127.0.0.1")));
+    }
+
+    [Fact]
+    public async Task MisuseStopsTheHost()
+    {
+        async Task RefusedAsync(string message, Action<IServiceCollection> add, string? url = null) =>
+            Assert.Contains(message, (await Assert.ThrowsAnyAsync<Exception>(() => StartAsync(add, url: url))).Message);
+
+        foreach (var cron in new[] { "daily", "0 25 * * *", "0 0 30 2 *", "0 0 2 * * ? 2030" })
+            await RefusedAsync($"'{cron}' of job 'k'", services => services.AddScheduledJob<Worker>("k", cron));
+        await RefusedAsync("MinHold", services => services.AddScheduledJob<Worker>("k", "@daily", options => options.MinHold = TimeSpan.Zero));
+        await RefusedAsync("needs its own", services => services.AddScheduledJob<Worker>("k", "@daily").AddScheduledJob<IScheduledJob>("k", "@daily"));
+        await RefusedAsync("needs its own", services => services.AddLeaderService<Worker>("k").AddLeaderService<Worker>("k"));
+        await RefusedAsync("Remove its AddHostedService", services => services.AddLeaderService<Worker>("k").AddHostedService<Worker>());
+        if (!OperatingSystem.IsWindows()) // which lacks ZooKeeper
+            await RefusedAsync("needs a minimum hold", services => services.AddScheduledJob<Worker>("k", "@daily"), "zookeeper://127.0.0.1:1");
+    }
+
+    private sealed class Worker(ConcurrentQueue<Worker> started, Func<CancellationToken, Task> work) : BackgroundService, IScheduledJob
+    {
+        public bool IsDisposed { get; private set; }
+        public DateTimeOffset DueTime { get; private set; }
+
+        public Task RunAsync(ScheduledRun run, CancellationToken ct)
+        {
+            DueTime = run.DueTime;
+            return ExecuteAsync(ct);
+        }
+
+        public override Task StopAsync(CancellationToken ct) => Task.CompletedTask; // a common mistake
+
+        public override void Dispose() => IsDisposed = true;
+
+        protected override Task ExecuteAsync(CancellationToken ct)
+        {
+            started.Enqueue(this);
+            return work(ct);
+        }
+    }
+}
