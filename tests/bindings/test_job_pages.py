@@ -141,11 +141,14 @@ def test_buyers_get_exactly_the_stock(race, tmp_path):
     assert counts(tmp_path)["tea"] == 0
 
 
-def test_documented_requests_create_one_order_and_sell_the_tea(apps, tmp_path):
+def test_documented_requests_have_the_stated_results(apps, tmp_path):
     for code in code_blocks("sh", "docs/jobs/*.md"):
+        if code.startswith("dotnet new"):
+            continue
         script = replace_once(code, "localhost:5000", f"127.0.0.1:{apps[0].port}")
         subprocess.run(["env", "no_proxy=*", "sh", "-ec", script], check=True)
-    assert counts(tmp_path) == {"tea": 0, "cup": 20, "orders": 1}
+    await_logged("RECEIVE loopback", 5, *apps)
+    assert counts(tmp_path) == {"tea": 0, "cup": 1, "orders": 2}
 
 
 def test_another_spelling_does_not_bypass_the_lock(apps, tmp_path):

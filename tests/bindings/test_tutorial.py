@@ -119,7 +119,9 @@ def test_steps_print_what_the_page_shows(feed, redis, terminal, tmp_path):
     # See a duplicate order.
     program.with_name("Orders.cs").write_text(next(sources))
     program.write_text(next(sources))
-    assert terminal(next(commands)).await_text(PROMPT, times=2).pay() == next(outputs)
+    both = terminal(next(commands)).await_text(PROMPT, times=2)
+    os.write(both.stdin.fileno(), b"\n")
+    assert both.await_text("Created").pay() == next(outputs)
 
     # Add the lock.
     program.write_text(next(sources))
