@@ -19,7 +19,8 @@ public static class LockHttpContextExtensions
     public static ILockHandle GetLock(this HttpContext context, string name)
     {
         ArgumentNullException.ThrowIfNull(name);
-        return Find(context, name) ?? throw new InvalidOperationException($"The request does not hold lock '{name}'.");
+        return Find(context, name) ?? throw new InvalidOperationException(
+            $"The request does not hold lock '{name}'. Pass the name with its values filled in, and without the prefix.");
     }
 
     private static ILockHandle? Find(HttpContext context, string? name) =>

@@ -14,7 +14,7 @@ public abstract class PawlException : Exception
 public sealed class LockBusyException(string message, Exception? innerException = null)
     : PawlException(message, innerException)
 {
-    /// <summary>The minimum hold time of the endpoint that was refused, if it has one.</summary>
+    /// <summary>The minimum hold time of the request that was refused, if it has one.</summary>
     internal TimeSpan? MinHold { get; set; }
 
     /// <summary>The caller waited for its own request or job. That is a mistake in the application, so it is logged.</summary>

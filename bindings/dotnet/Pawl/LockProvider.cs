@@ -97,7 +97,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         ArgumentNullException.ThrowIfNull(request);
         ObjectDisposedException.ThrowIf(IsDisposed, this);
         request.Validate();
-        timeout = DurationRange.Wait.Check(timeout, nameof(timeout)) ?? request.DefaultTimeout;
+        timeout = DurationRange.Wait.Check(timeout, nameof(timeout));
         return new(AcquireCoreAsync(request, timeout, throwIfBusy, blocking, cancellationToken), joinsFlow: true);
     }
 
@@ -109,13 +109,15 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         var wait = Telemetry.BeginWait(request);
         var handle = new LockHandle(this, request);
         var joinsFlow = request is { Reentrant: true, Limit: null };
+        var mayReenter = joinsFlow && request.Owner is null && timeout != TimeSpan.Zero;
+        timeout ??= request.DefaultTimeout; // a nested call is not a repeat, so this zero does re-enter
         var entry = new Entry(Parent: null, request.Owner, timeout);
         var granted = false;
         var result = new Result(Native.EBUSY);
         try
         {
             cancellationToken.ThrowIfCancellationRequested();
-            if (joinsFlow && request.Owner is null && timeout != TimeSpan.Zero)
+            if (mayReenter)
                 entry = await WaitForTurnAsync(request, timeout, blocking, cancellationToken).ConfigureAwait(false);
             if (!entry.TimedOut)
             {
@@ -204,6 +206,6 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             message += " The same request or job holds it. Parallel tasks take turns. A call does not re-enter with a"
                 + " timeout of zero, after an async helper has returned the handle, or after a yield return.";
         }
-        return new(message) { LockName = request.ToString() };
+        return new(message) { LockName = request.ToString(), MinHold = request.MinHold > TimeSpan.Zero ? request.MinHold : null };
     }
 }

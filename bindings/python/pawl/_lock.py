@@ -130,11 +130,12 @@ class Lock(BlockManager[Handle]):
                     f"{result.__name__} would run after the release: "
                     "put the lock decorator directly above `async def`"
                 )
-            return result
+            return _adopt_background(kwargs, result)
 
         async def locked_async(*args: object, **kwargs: object) -> object:
             async with lock_for(*args, **kwargs):
-                return await function(*args, **kwargs)
+                result = await function(*args, **kwargs)
+            return _adopt_background(kwargs, result)
 
         wrapper = locked_async if inspect.iscoroutinefunction(function) else locked
         return cast(_Function, functools.update_wrapper(wrapper, function))
@@ -209,7 +210,15 @@ class Lock(BlockManager[Handle]):
             handle._reentered = [held for held in enclosing + kept if held.owner == owner]
             for held in handle._reentered:
                 held._check_reentry(handle)
+        if request and request.background and not owner and request.keeps_a_name_of(handle):
+            request.background.note_wait()
         return owner
+
+
+def _adopt_background(arguments: dict[str, object], result: object) -> object:
+    if (request := _request.current.get()) and request.background and request.keeps_locks:
+        request.background.adopt(arguments.values(), result)
+    return result
 
 
 def _as_try(options: native.LockOptions) -> native.LockOptions:
@@ -262,8 +271,8 @@ def _explain_own_hold(error: LockBusy, handle: Handle) -> None:
     request = _request.current.get()
     if request and request.keeps_a_name_of(handle):
         error.args = (
-            f"{error}. Its own request holds it, and may not have committed yet. To release it "
-            "before a background task, lock and commit in a `with` block inside the endpoint",
+            f"{error}. Its own request holds it, and may not have committed yet. Background "
+            "work gets it only after that request has ended",
         )
     elif _blocks_with_names(handle):
         error.args = (

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from ._atomic import Transaction
+from ._background import BackgroundWork
 from ._hold import Hold, check_unreleased, logging_late_loss
 from ._thread_pool import ThreadPool
 
@@ -21,6 +22,11 @@ EndpointTest = Callable[[Callable[..., Any], Sequence[object]], "bool | None"]
 
 current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar(
     "request", default=None
+)
+# Kept holds, each with the task or thread that acquired it. A pool reuses a thread for unrelated
+# work, but gives that work another context.
+_kept_here: contextvars.ContextVar[tuple[tuple[Hold, object], ...]] = contextvars.ContextVar(
+    "kept", default=()
 )
 
 
@@ -34,6 +40,7 @@ class RequestScope:
     Attributes:
         is_own_code: Whether the caller is a step of the request, and not background work. Its
             argument says whether the caller is on the task or thread that acquired the lock.
+        background: Starlette's background tasks, if the request can have any.
         thread_pool: Where the request's synchronous code runs, if waiters could use that up.
         transactions: Django's transactions that have work under the kept holds.
     """
@@ -41,13 +48,13 @@ class RequestScope:
     def __init__(self, is_endpoint: EndpointTest) -> None:
         self.is_endpoint = is_endpoint
         self.is_own_code: Callable[[bool], bool] = lambda _: True
+        self.background: BackgroundWork | None = None
         self.thread_pool: ThreadPool | None = None
         self.transactions: list[Transaction] = []
         self._mutex = threading.Lock()
         self._is_open = True
         self._acquired: list[Hold] = []
         self._kept: dict[Hold, Hold | None] = {}  # each with its latest re-entry
-        self._acquirers: dict[Hold, object] = {}  # the task or thread of each kept hold
 
     @property
     def keeps_locks(self) -> bool:
@@ -73,7 +80,8 @@ class RequestScope:
             return False
         with self._mutex:
             if self._is_open:
-                self._kept[hold], self._acquirers[hold] = None, task
+                self._kept[hold] = None
+                _kept_here.set((*_kept_here.get(), (hold, task)))
             return self._is_open
 
     def lend(self, hold: Hold, enclosing: Sequence[Hold], task: object) -> list[Hold]:
@@ -91,7 +99,7 @@ class RequestScope:
                 if kept not in enclosing
                 and kept._shares_a_name_with(hold)
                 and (borrower is None or borrower._released)
-                and self.is_own_code(self._acquirers[kept] == task)
+                and self.is_own_code((kept, task) in _kept_here.get())
             ]
             self._kept.update(dict.fromkeys(lenders, hold))
         return lenders
@@ -126,8 +134,9 @@ class RequestScope:
 
 @contextlib.contextmanager
 def entered(scope: RequestScope) -> Iterator[None]:
-    token = current.set(scope)
+    token, kept_token = current.set(scope), _kept_here.set(())
     try:
         yield
     finally:
+        _kept_here.reset(kept_token)
         current.reset(token)

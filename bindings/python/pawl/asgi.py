@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from . import _request
+from ._background import BackgroundWork
 from ._errors import Error, LockLost
 from ._hold import logging_late_loss
 from ._http import CONTENT_TYPE, HANDLED, Body, response_body
@@ -32,11 +33,12 @@ class ErrorMiddleware:
             return await self.app(scope, receive, send)
         request = _request.RequestScope(lambda function, _: _is_endpoint(scope, function))
         response = _Response(scope, request, send)
-        request.is_own_code = lambda is_acquirer: (
-            (is_acquirer and not response.has_ended) or _is_called_by_pipeline()
+        request.is_own_code = lambda is_acquirer: _is_called_by_pipeline(
+            default=is_acquirer and not response.has_ended
         )
         if (threads := sys.modules.get("anyio.to_thread")) and asyncio._get_running_loop():
             request.thread_pool = ThreadPool(threads.current_default_thread_limiter())
+            request.background = BackgroundWork()
         try:
             try:
                 with _request.entered(request):
@@ -45,6 +47,8 @@ class ErrorMiddleware:
                     raise response.loss
             finally:
                 await request.close_async()
+                if request.background:
+                    await request.background.finish()
         except Exception as raised:
             error = response.loss or raised  # Starlette can replace an exception of send()
             if response.has_ended:
@@ -66,8 +70,8 @@ def _is_endpoint(scope: Any, function: Callable[..., Any]) -> bool | None:
     return endpoint is not None and inspect.unwrap(endpoint) is inspect.unwrap(function)
 
 
-def _is_called_by_pipeline() -> bool:
-    """True in middleware, a dependency or a streamed body. False in any background task.
+def _is_called_by_pipeline(default: bool) -> bool:
+    """True in middleware, a dependency or a streamed body. False in Starlette's background task.
 
     Only the call stack tells them apart: they share the request's context, its task and its threads.
     FastAPI runs a synchronous dependency's commit through contextlib, on a worker thread of AnyIO.
@@ -82,7 +86,7 @@ def _is_called_by_pipeline() -> bool:
             return True
         callee = f"{module}.{frame.f_code.co_name}"
         frame = frame.f_back
-    return False
+    return default
 
 
 class _Response:

@@ -69,10 +69,12 @@ public sealed class NameTests
         Assert.Equal(200, (await app.PostAsync("/", new { ids = Enumerable.Range(0, 256) })).Status);
     }
 
-    [Fact]
-    public async Task AnEmptyCollectionIsAnErrorOnlyIfNoNameRemains()
+    [Theory, InlineData(false), InlineData(true)]
+    public async Task AnEmptyCollectionIsAnErrorOnlyIfNoNameRemains(bool separateLocks)
     {
-        await using var app = await StartAsync(host => host.MapPost("/", ListAsync).WithLock("id:{v.Ids}", "price:{v.Lines.Price}"));
+        await using var app = await StartAsync(host => _ = separateLocks
+            ? host.MapPost("/", ListAsync).WithLock("price:{v.Lines.Price}").WithLock("id:{v.Ids}").WithLock("{v.Counts.Keys}")
+            : host.MapPost("/", ListAsync).WithLock("id:{v.Ids}", "price:{v.Lines.Price}"));
         Assert.Equal((200, "id:1"), await app.PostAsync("/", new { ids = new[] { 1 }, lines = Array.Empty<Line>() }));
         Assert.Equal((200, "id:1"), await app.PostAsync("/", new { ids = new[] { 1 } }));
         Assert.Equal((400, LockProblemTypes.InvalidName), await app.PostAsync("/", new { ids = Array.Empty<int>() }));

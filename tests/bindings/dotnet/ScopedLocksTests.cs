@@ -154,7 +154,7 @@ public sealed class ScopedLocksTests : IDisposable
     {
         await using var scope = services.CreateAsyncScope();
         LockRequest once = new("k") { MinHold = Long / 2 };
-        Assert.Equal((true, false), await Store.TryRunAsync(once, _ => Task.FromResult(false)));
+        Assert.Equal((true, false), await Store.TryRunAsync(once, _ => Store.RunAsync(once, _ => Task.FromResult(false))));
         Assert.Equal((false, 0), await Store.TryRunAsync(once, _ => Task.FromResult(1)));
         await Assert.ThrowsAsync<LockBusyException>(() => Store.RunAsync(once, _ => Task.CompletedTask));
         await Assert.ThrowsAsync<LockBusyException>(() => scope.Locks.HoldAsync(once));

@@ -1,4 +1,3 @@
-using System.Transactions;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.DependencyInjection;
@@ -72,8 +71,8 @@ public sealed class ScopedRequestTests
         app.Work.Run = (_, _) => Task.WhenAll(Enumerable.Range(0, 10).Select(async _ =>
         {
             await using var scope = app.Host.Services.CreateAsyncScope();
-            await scope.Locks.HoldAsync("k");
-            await scope.Locks.HoldAsync("k");
+            await scope.Locks.HoldAsync(new("k") { Reentrant = false });
+            await scope.Locks.HoldAsync(new("k") { Reentrant = false });
             await commit.PassAsync();
         }));
         Assert.Equal((200, "done"), await app.PostAsync(path));
@@ -87,7 +86,7 @@ public sealed class ScopedRequestTests
     [InlineData("/action-scope", "endpoint")]
     [InlineData("/mvc/unlocked", "request")]
     [InlineData("/mvc/unlocked", "inner scope")]
-    [InlineData("/mvc/unlocked", "transaction")]
+    [InlineData("/mvc/unlocked", "ended scope")]
     public async Task ABackgroundScopeWaitsForTheCommitOfTheHolder(string path, string holder)
     {
         await using var app = await StartAsync();
@@ -101,12 +100,11 @@ public sealed class ScopedRequestTests
         Task StartReading(CancellationToken _) => Task.FromResult(background = ReadAsync());
         app.Work.Run = async (http, ct) =>
         {
-            using var transaction = holder == "transaction" ? new TransactionScope(TransactionScopeAsyncFlowOption.Enabled) : null;
             await using var inner = http.RequestServices.CreateAsyncScope();
             var locks = holder is "endpoint" or "request" ? http.Locks : inner.Locks;
             await (holder == "endpoint" ? StartReading(ct) : locks.RunAndHoldAsync(request, StartReading));
             await locks.HoldAsync(request); // the waiter does not keep the holder out
-            if (transaction is not null)
+            if (holder == "ended scope")
                 await inner.DisposeAsync();
             await Task.Delay(Short);
             committed = true;
@@ -212,21 +210,20 @@ public sealed class ScopedRequestTests
     }
 
     [Fact]
-    public async Task ParallelTasksOfAnInnerScopeShareOneTurnInAMultiKeyLock()
+    public async Task ParallelTasksOfAnInnerScopeBothWaitForAMultiKeyLockOfAnEarlierScope()
     {
         await using var app = await StartAsync();
+        (IServiceScope? second, var both) = (null, Task.CompletedTask);
         app.Work.Run = async (http, _) =>
         {
-            await using var second = http.RequestServices.CreateAsyncScope();
-            Task both;
-            await using (var first = http.RequestServices.CreateAsyncScope())
-            {
-                await first.Locks.HoldAsync(new("a", "b"));
-                both = Task.WhenAll(second.Locks.HoldAsync("a", Seconds(20)), second.Locks.HoldAsync("b", Seconds(20)));
-            }
-            await both;
+            second = app.Host.Services.CreateScope();
+            await using var first = http.RequestServices.CreateAsyncScope();
+            await first.Locks.HoldAsync(new("a", "b"));
+            both = Task.WhenAll(second.Locks.HoldAsync("a"), second.Locks.HoldAsync("b"));
         };
         Assert.Equal((200, ""), await app.PostAsync("/no-body"));
+        await both;
+        second!.Dispose();
         Assert.Empty(await app.Locks.ListAsync());
     }
 

@@ -197,10 +197,10 @@ def test_fastapi_refuses_a_synchronous_dependency_without_the_middleware(client)
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_fastapi_lends_a_kept_lock_to_its_commit_but_not_to_background_work(client, app, is_async):
-    from fastapi import BackgroundTasks, Depends
+def test_fastapi_lends_a_kept_lock_to_its_commit_but_not_to_other_tasks(client, app, is_async):
+    from fastapi import Depends
 
-    entered, refused = [], []
+    entered, refused, children = [], [], []
 
     def enter(who):
         try:
@@ -221,19 +221,51 @@ def test_fastapi_lends_a_kept_lock_to_its_commit_but_not_to_background_work(clie
         await asyncio.create_task(enter_async("task of a dependency"))
         enter("async commit")
 
-    def work(background: BackgroundTasks):
-        background.add_task(enter, "background thread")
-        background.add_task(enter_async, "background task")
+    def work():
+        pass
 
-    async def work_async(background: BackgroundTasks):
-        background.add_task(asyncio.wait, [asyncio.create_task(enter_async("child"))])
-        work(background)
+    async def work_async():
+        children.append(asyncio.create_task(enter_async("child")))
 
     route = app.get("/", dependencies=[Depends(session), Depends(session_async)])
     route(client.lock("k")(work_async if is_async else work))
     assert get_statuses(app, ["/"]) == [200]
-    assert (entered, refused) == (["async commit", "commit"], [True] * (3 + is_async))
+    assert (entered, refused) == (["async commit", "commit"], [True] * (1 + is_async))
     assert is_free(client, "k")
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("has_middleware", [False, True])
+def test_fastapi_background_task_gets_the_lock_after_the_commit(client, is_async, has_middleware):
+    from fastapi import BackgroundTasks, Depends, FastAPI, Response
+    from pawl.asgi import ErrorMiddleware
+
+    app, lock, steps = FastAPI(), client.lock("k", wait=30), []
+    if has_middleware:
+        app.middleware("http")(lambda request, call_next: call_next(request))
+    app.add_middleware(ErrorMiddleware)
+
+    def session():
+        yield
+        time.sleep(0.05)
+        steps.append("commit")
+
+    def job():
+        with lock:
+            steps.append("job")
+
+    async def job_async():
+        async with lock:
+            steps.append("job")
+
+    def sell(background: BackgroundTasks):
+        background.add_task(job)
+
+    async def sell_async():
+        return Response(background=job_async)
+
+    app.get("/", dependencies=[Depends(session)])(lock(sell_async if is_async else sell))
+    assert (get_statuses(app, ["/"]), steps) == ([200], ["commit", "job"])
 
 
 @pytest.mark.parametrize("buyers, served", [(100, 100), (400, 200)])

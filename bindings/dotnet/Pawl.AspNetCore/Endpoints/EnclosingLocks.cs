@@ -10,6 +10,9 @@ internal sealed class EnclosingLocks(HttpContext http, EndpointLock endpointLock
     /// <summary>False if the endpoint has another lock to acquire after this one.</summary>
     public bool IsComplete => Length >= (http.GetEndpoint()?.Metadata.GetOrderedMetadata<ILockFilter>().Count ?? 0);
 
+    /// <summary>False if this lock and those around it have only empty collections.</summary>
+    public bool HasName => names.Length > 0 || outer is { HasName: true };
+
     /// <summary>Runs once the endpoint has all of its locks.</summary>
     public Func<Task>? OnComplete { get; set; }
 

@@ -100,8 +100,16 @@ internal sealed class EndpointLock
     {
         var http = call.HttpContext;
         var (locks, provider) = (RequestUnitOfWork.Of(http), GetProvider(http.RequestServices));
-        var request = CreateRequest(FormatNames(call), TraceId(http), minHold);
-        var chain = new EnclosingLocks(http, this, request.NameArray);
+        var names = FormatNames(call);
+        var chain = new EnclosingLocks(http, this, names);
+        if (names.Length == 0)
+        {
+            if (chain is { IsComplete: true, HasName: false })
+                return Refuse(new InvalidLockNameException($"{string.Join(" or ", templates.Select(each => each.Collection))} is required."));
+            await chain.RunAsync(invoke, http.RequestAborted);
+            return null;
+        }
+        var request = CreateRequest(names, TraceId(http), minHold);
         if (locks.FindPermit(provider, request) is { } permit)
         {
             await locks.RunAsync(permit, LockScope.Request, stop => chain.RunAsync(invoke, stop));
@@ -194,8 +202,6 @@ internal sealed class EndpointLock
                     throw new InvalidLockNameException($"A request can name at most {Native.NAMES_MAX} different resources.");
             }
         }
-        if (names.Count == 0)
-            throw new InvalidLockNameException($"{string.Join(" or ", templates.Select(template => template.Collection))} is required.");
         return [.. names];
     }
 

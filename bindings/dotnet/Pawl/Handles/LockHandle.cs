@@ -209,7 +209,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         held = provider.Telemetry.BeginHold(request, FencingToken);
     }
 
-    public static TransactionInformation? FindAmbientTransaction()
+    private static TransactionInformation? FindAmbientTransaction()
     {
         try
         {

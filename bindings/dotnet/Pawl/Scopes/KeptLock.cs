@@ -1,5 +1,3 @@
-using System.Transactions;
-
 namespace Pawl;
 
 /// <summary>A lock of a <see cref="UnitOfWork"/>. The unit and each running work have a reference to it.</summary>
@@ -8,7 +6,6 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
     private KeptLock? source; // the request's lock, if this is only a turn in it
     private int references = 1;
     private volatile bool hasWork;
-    private TransactionInformation? transaction; // the ambient one of an inner scope's work
     private UnitOfWork? lender; // the request to which the source belongs
 
     public ILockProvider Provider => provider;
@@ -39,8 +36,6 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
     {
         hasWork = true;
         Turn?.Unit = unit;
-        if (source is not null && transaction is not { Status: TransactionStatus.Active })
-            transaction = LockHandle.FindAmbientTransaction();
     }
 
     /// <summary>If the lock reaches its maximum hold time from now on, the cause is the scope, and not slow work.</summary>
@@ -83,8 +78,7 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
             return default;
         if (source is not null)
         {
-            // An inner scope that ends before its TransactionScope leaves the commit to the request.
-            if (transaction is { Status: TransactionStatus.Active })
+            if (HasWork) // the inner scope may have left its commit to the request
                 source.BeginWork(lender!);
             Turn?.End();
             return source.ReleaseAsync(blocking);

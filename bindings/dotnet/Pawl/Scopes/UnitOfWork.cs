@@ -7,7 +7,8 @@ namespace Pawl;
 /// <item>Once a unit has worked under a lock, no other unit gets that lock until the first has ended.</item>
 /// <item>
 /// The request may commit the work of a scope that was created inside it. So the request acquires that scope's locks,
-/// and lends them for the scope's lifetime. With <c>Reentrant = false</c>, the scope acquires them itself.
+/// and lends them for the scope's lifetime. After that, its work counts as the request's.
+/// With <c>Reentrant = false</c>, the scope acquires them itself.
 /// </item>
 /// </list>
 /// </remarks>
@@ -63,7 +64,8 @@ internal class UnitOfWork(UnitOfWork? outer)
 
     public static LockBusyException CreateNotLentException(LockRequest request) =>
         new($"Lock '{request}' is busy: its own request or job holds it, and may not have committed yet. Another scope gets"
-            + " the lock only after that request or job has ended. Do this work in the holder's scope, or do not await it.")
+            + " the lock only after that request or job has ended. Do this work in the holder's scope, or do not await it."
+            + " If each scope commits by itself, set Reentrant = false in all of them.")
         {
             LockName = request.ToString(),
             IsHeldByCaller = true,
