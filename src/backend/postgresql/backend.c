@@ -251,6 +251,8 @@ static void defer(struct pawli_pg_store *store, struct pawli_ordered_request *re
     if (request->give_up_ns == 0)
         request->give_up_ns =
             pawli_after_ns(env->options->connect_timeout_ms + env->options->command_timeout_ms);
+    else
+        store->crowded_hash = request->name->hash;
     if (pawli_boot_ns() >= request->give_up_ns) {
         request->done(request, PAWL_ENOTREADY,
                       "other server processes keep this lock's queue busy; see pg_stat_activity");
@@ -258,6 +260,11 @@ static void defer(struct pawli_pg_store *store, struct pawli_ordered_request *re
         pawli_list_append(&store->deferred, &request->link);
         if (!pawli_timer_is_set(&store->retry_timer))
             start_backoff(store);
+        /* A crowd's long delay must apply neither to a holder, nor to another name that was only
+         * busy for a moment. */
+        if (request->holds_lock || request->name->hash != store->crowded_hash)
+            pawli_loop_timer_set(env->loop, &store->retry_timer,
+                                 MIN(store->retry_timer.at_ns, pawli_after_ns(BACKOFF_MIN_MS)));
     }
 }
 

@@ -59,6 +59,7 @@ struct pawli_pg_store {
     struct pawli_timer retry_timer;
     int64_t retry_ns; /* when it was last due */
     struct pawli_backoff retry_backoff;
+    uint64_t crowded_hash; /* of the last name for which a request was refused twice */
     bool may_be_listening, must_unlisten;
     struct pawli_timer unlisten_timer;
     bool must_send;                 /* even an empty batch */
