@@ -1158,6 +1158,30 @@ static void timeouts_that_are_errors_keep_the_stores_queue_short(void **state)
     stop();
 }
 
+static void crowd_on_a_slow_store_times_out_as_busy(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    world.check = NULL; /* it expects prompt handoffs */
+    job_start(job_new(1, 0, 30000 * MS));
+    world_run(20 * MS);
+    world.clients[0].reply_delay_ns = 2000 * MS;
+    for (int i = 0; i < PAWL_FIFO_WAITERS; i++)
+        job_arrive(job_new(0, 0, MS));
+    for (int i = 0; i < 100; i++) {
+        struct job *job = job_new(0, 0, MS);
+
+        job->hold.deadline_ns = world.now_ns + 5000 * MS;
+        job->hold.attempt_until_ns = world.now_ns + 8000 * MS; /* about the default */
+        job_arrive(job);
+        run_until(world.now_ns + 100 * MS);
+    }
+    world_run(6000 * MS);
+    assert_int_equal(run.n_errors, 0);
+    world.clients[0].reply_delay_ns = 0;
+    stop();
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -1188,6 +1212,7 @@ int main(void)
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
         cmocka_unit_test(overloaded_lock_keeps_serving),
         cmocka_unit_test(timeouts_that_are_errors_keep_the_stores_queue_short),
+        cmocka_unit_test(crowd_on_a_slow_store_times_out_as_busy),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
