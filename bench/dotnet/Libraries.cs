@@ -1,4 +1,5 @@
 using System.Diagnostics;
+using Medallion.Threading;
 using Medallion.Threading.Postgres;
 using Medallion.Threading.Redis;
 using Pawl;
@@ -9,8 +10,11 @@ using StackExchange.Redis;
 /// <summary>Waits for a lock, and returns what releases it. A library with several clients uses the one with that number.</summary>
 delegate Task<IAsyncDisposable> Acquire(string name, int client);
 
+/// <summary>The same for several names, which are sorted.</summary>
+delegate Task<IAsyncDisposable> AcquireAll(string[] names);
+
 /// <summary>The kinds of lock that a library has.</summary>
-record Library(Acquire Exclusive, Acquire? Shared = null, Func<int, Acquire>? Semaphore = null)
+record Library(Acquire Exclusive, Acquire? Shared = null, Func<int, Acquire>? Semaphore = null, AcquireAll? All = null)
 {
     public Acquire In(string[] mode) => mode switch
     {
@@ -38,9 +42,11 @@ static class Libraries
         var distributedLock = new PostgresDistributedSynchronizationProvider($"{address};Application Name=DistributedLock");
         return new()
         {
-            ["pawl"] = new(async (name, client) => await pawl[client % pawl.Length].Value.AcquireAsync(name, Timeout)),
+            ["pawl"] = new(async (name, client) => await pawl[client % pawl.Length].Value.AcquireAsync(name, Timeout),
+                All: async names => await pawl[0].Value.AcquireAsync(new LockRequest(names), Timeout)),
             ["DistributedLock"] = new(async (name, _) =>
-                await distributedLock.CreateLock(new(name, allowHashing: true)).AcquireAsync(Timeout)),
+                await distributedLock.CreateLock(new(name, allowHashing: true)).AcquireAsync(Timeout),
+                All: async names => await distributedLock.AcquireAllLocksAsync(names, Timeout)),
         };
     }
 
@@ -57,16 +63,56 @@ static class Libraries
             ["pawl"] = new(
                 async (name, _) => await pawl.AcquireAsync(name, Timeout),
                 async (name, _) => await pawl.AcquireAsync(new LockRequest(name) { Shared = true }, Timeout),
-                permits => async (name, _) => await pawl.AcquireAsync(new LockRequest(name) { Limit = permits }, Timeout)),
+                permits => async (name, _) => await pawl.AcquireAsync(new LockRequest(name) { Limit = permits }, Timeout),
+                async names => await pawl.AcquireAsync(new LockRequest(names), Timeout)),
             ["DistributedLock"] = new(
                 async (name, _) => await distributedLock.CreateLock(name).AcquireAsync(Timeout),
                 async (name, _) => await distributedLock.CreateReaderWriterLock(name).AcquireReadLockAsync(Timeout),
-                permits => async (name, _) => await distributedLock.CreateSemaphore(name, permits).AcquireAsync(Timeout)),
+                permits => async (name, _) => await distributedLock.CreateSemaphore(name, permits).AcquireAsync(Timeout),
+                async names => await distributedLock.AcquireAllLocksAsync(names, Timeout)),
             ["RedLock.net"] = new(async (name, _) =>
                 await redLock.CreateLockAsync(name, Lease, Timeout, Poll) is { IsAcquired: true } held
                     ? held : throw new TimeoutException(name)),
             ["hash-recipe"] = new((name, _) => new HashLock(database, name).AcquireAsync()),
+            ["script"] = new((name, _) => new ScriptLock(database, [name]).AcquireAsync(),
+                All: names => new ScriptLock(database, [.. names.Select(name => (RedisKey)name)]).AcquireAsync()),
         };
+    }
+
+    /// <summary>A script that sets all keys or none, with polling and without renewal.</summary>
+    sealed class ScriptLock(IDatabase database, RedisKey[] keys) : IAsyncDisposable
+    {
+        const string AcquireScript = """
+            if redis.call('EXISTS', unpack(KEYS)) > 0 then return 0 end
+            for _, key in ipairs(KEYS) do redis.call('SET', key, ARGV[1], 'PX', ARGV[2]) end
+            return 1
+            """;
+        const string ReleaseScript = """
+            for _, key in ipairs(KEYS) do
+                if redis.call('GET', key) == ARGV[1] then redis.call('DEL', key) end
+            end
+            """;
+        readonly string owner = Guid.NewGuid().ToString("N");
+
+        public async Task<IAsyncDisposable> AcquireAsync()
+        {
+            await PollAsync(() => database.ScriptEvaluateAsync(AcquireScript, keys, [owner, Lease.TotalMilliseconds]));
+            return this;
+        }
+
+        public async ValueTask DisposeAsync() => await database.ScriptEvaluateAsync(ReleaseScript, keys, [owner]);
+    }
+
+    /// <summary>Repeats a script while it returns 0.</summary>
+    static async Task PollAsync(Func<Task<RedisResult>> attempt)
+    {
+        var waited = Stopwatch.StartNew();
+        while ((int)await attempt() == 0)
+        {
+            await Task.Delay(Poll);
+            if (waited.Elapsed >= Timeout)
+                throw new TimeoutException();
+        }
     }
 
     /// <summary>The reentrant lock of the tutorials: a hash of owner and count, without renewal.</summary>
@@ -88,13 +134,7 @@ static class Libraries
 
         public async Task<IAsyncDisposable> AcquireAsync()
         {
-            var waited = Stopwatch.StartNew();
-            while ((int)await database.ScriptEvaluateAsync(AcquireScript, [name], [owner, Lease.TotalMilliseconds]) == 0)
-            {
-                await Task.Delay(Poll);
-                if (waited.Elapsed >= Timeout)
-                    throw new TimeoutException(name);
-            }
+            await PollAsync(() => database.ScriptEvaluateAsync(AcquireScript, [name], [owner, Lease.TotalMilliseconds]));
             return this;
         }
 

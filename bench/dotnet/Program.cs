@@ -3,6 +3,7 @@
 //   run LIBRARY CALLERS LOCKS WORK_MS SECONDS    grants, grants within SECONDS, seconds, longest wait in ms, bytes allocated
 //   run ... shared, run ... semaphore PERMITS    the same for readers, or for a semaphore
 //   crowd LIBRARY RATE WORK_MS WAIT_SECONDS      grants per second and store errors; see ../flash_sale.py
+//   shop LIBRARY SALE_RATE RATE WORK_MS SKU...   carts with and without the products on sale; see Shop.cs
 // Each caller acquires at least once, so 0 seconds means exactly once. The callers of one lock use different clients, if there are several.
 using System.Diagnostics;
 using Pawl;
@@ -16,6 +17,8 @@ while (Console.ReadLine()?.Split() is { } words)
             Run(libraries[library].In(mode), int.Parse(callers), int.Parse(names), int.Parse(workMs), double.Parse(seconds)),
         ["crowd", var library, var rate, var workMs, var waitSeconds] =>
             RunCrowd(libraries[library].Exclusive, double.Parse(rate), int.Parse(workMs), double.Parse(waitSeconds)),
+        ["shop", var library, var saleRate, var rate, var workMs, .. var onSale] =>
+            new Shop(libraries[library].All!, [.. onSale.Select(int.Parse)], int.Parse(workMs)).Run(double.Parse(saleRate), double.Parse(rate)),
         _ => $"{ThreadsAddedByWaits()}",
     });
 }

@@ -1,0 +1,97 @@
+"""Measures what a sale does to the other carts of a shop. Run it on an idle machine.
+
+Four .NET processes lock carts of 1 to 5 out of 200 products with Zipf popularity, for 40 ms each.
+15 ordinary carts arrive per second. Other carts also have a product that is on sale, and arrive at
+a multiple of its capacity. A sample lasts 20 s, of which the last 12 s count.
+"""
+
+import argparse
+import contextlib
+import itertools
+import socket
+import statistics
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+sys.path[:0] = [str(HERE / "lib"), str(HERE.parent / "tests/lib")]
+
+import dotnet_sdk  # noqa: E402
+from bindings import PostgreSQLDriver, RedisDriver  # noqa: E402
+from stores.postgresql import PostgreSQL  # noqa: E402
+from stores.redis import Redis  # noqa: E402
+
+N_PROCESSES = 4
+WORK_MS = 40
+ORDINARY_RATE = 15
+STORES = ("Redis", "PostgreSQL")
+LIBRARIES = ("pawl", "script", "DistributedLock")
+SALES = {"first": [0], "middle": [100], "last": [199], "two": [100, 150]}  # where the names sort
+
+
+def requests_per_second(server):
+    """Sample Redis in the middle of a run. Its statistics would include the calls of scripts."""
+    time.sleep(12)
+    with socket.create_connection(("127.0.0.1", server.port)) as monitor:
+        monitor.sendall(b"MONITOR\r\n")
+        end = time.monotonic() + 2
+        lines = itertools.takewhile(lambda _: time.monotonic() < end, monitor.makefile("rb"))
+        return sum(b" lua] " not in line for line in lines) // 2
+
+
+def measure(store, library, products, load):
+    """Return the cells of a row."""
+    with contextlib.ExitStack() as stack, ThreadPoolExecutor(N_PROCESSES) as pool:
+        if store == "Redis":
+            server, driver_type = stack.enter_context(Redis()).members[0], RedisDriver
+            server("CONFIG", "SET", "appendonly", "no")
+        else:
+            server = stack.enter_context(
+                PostgreSQL(settings={"fsync": "on", "max_connections": 500})
+            )
+            driver_type = PostgreSQLDriver
+        drivers = [stack.enter_context(driver_type(server)) for _ in range(N_PROCESSES)]
+        for driver in drivers:
+            stack.callback(driver.kill)
+            driver.request("run", library, 1, 1, 0, 0)  # connects
+        rates = load * len(products) * 1000 / WORK_MS / N_PROCESSES, ORDINARY_RATE / N_PROCESSES
+        running = pool.map(
+            lambda d: d.request("shop", library, *rates, WORK_MS, *products), drivers
+        )
+        requests = requests_per_second(server) if store == "Redis" else "–"
+        replies = list(running)
+    sales_s, errors, refused = (sum(reply[i] for reply in replies) for i in range(3))
+    waits_ms = [wait for reply in replies for wait in reply[3:]]
+    served = len(waits_ms) / max(len(waits_ms) + refused, 1)
+    median_ms = round(statistics.median(waits_ms)) if waits_ms else "–"
+    return f"{served:.1%}", median_ms, f"{sales_s:.1f}", requests, int(errors)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--stores", nargs="+", choices=STORES, default=STORES)
+    parser.add_argument("--libraries", nargs="+", choices=LIBRARIES, default=LIBRARIES)
+    parser.add_argument("--sales", nargs="+", choices=SALES, default=["middle", "two"])
+    parser.add_argument("--loads", nargs="+", type=float, default=[0.5, 2, 10])
+    args = parser.parse_args()
+    dotnet_sdk.build("bench/dotnet/Bench.csproj")
+    print("| Case | Other carts served | Their median wait, ms | Sales/s | Requests/s | Errors |")
+    print("|---|--:|--:|--:|--:|--:|")
+    for store, sale, load, library in itertools.product(
+        args.stores, args.sales, args.loads, args.libraries
+    ):
+        if store == "Redis" or library != "script":
+            cells = measure(store, library, SALES[sale], load)
+            print(
+                f"| {store}, {sale}, {load:g} ×, {library}",
+                *cells,
+                sep=" | ",
+                end=" |\n",
+                flush=True,
+            )
+
+
+if __name__ == "__main__":
+    main()
