@@ -851,13 +851,16 @@ int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_c
 /**
  * Acquire several locks as one handle: all of them within one wait timeout, or none.
  *
- * The locks are acquired in bytewise order of their names, so these calls cannot deadlock each
- * other. Each lock's maximum hold time counts from its own grant. Losing one lock loses the handle;
+ * The call waits for one name at a time, and releases the others meanwhile, unless it would starve.
+ * These calls cannot deadlock each other, but are not served in order of arrival.
+ *
+ * Each lock's maximum hold time counts from its own grant. Losing one lock loses the handle;
  * the others stay held until it is released. A call that times out or fails first waits up to
  * release_timeout_ms until the locks that it got are released.
  *
- * pawl_lock_name(), pawl_lock_token() and pawl_lock_hold_count() describe the first name in that
- * order. min_hold_ms, pawl_lock_extend() and pawl_lock_detach() with text give PAWL_ENOTSUP.
+ * pawl_lock_name(), pawl_lock_token() and pawl_lock_hold_count() describe the first name in
+ * bytewise order. min_hold_ms, pawl_lock_extend() and pawl_lock_detach() with text give
+ * PAWL_ENOTSUP.
  *
  * @param names   The names, in any order. Duplicates count once. Copied.
  * @param n_names 1 to PAWL_NAMES_MAX.

@@ -270,7 +270,8 @@ struct pawl_hist {
  */
 int64_t pawl_hist_bound_ms(int bucket);
 
-/* Totals since the client was opened, except for the gauges held and waiting. */
+/* Totals since the client was opened, except for the gauges held and waiting. A multi-key acquire
+ * counts only its final result: a success once for each name, and anything else once. */
 struct pawl_stats {
     size_t size;               /* sizeof(struct pawl_stats) */
     uint64_t acquires;         /* Successful acquires. */

@@ -54,6 +54,7 @@ sources = files(
   'core/lock_name.c',
   'core/options.c',
   'core/overload.c',
+  'core/restarts.c',
   'core/result.c',
   'core/validity.c',
   'core/wait_policy.c',

@@ -208,6 +208,8 @@ struct pawli_backend {
      * try without calling acquire, so the store must keep reconnecting by itself, at least every 2
      * s. */
     struct pawli_outage (*outage)(struct pawli_store *store, const struct pawli_name *name);
+    /* Optional. Whether some names can be unavailable while others are served. */
+    bool (*has_shards)(struct pawli_store *store);
     struct pawli_store_stats (*stats)(const struct pawli_store *store);
     /* Fails all operations, finishes all holds and frees the store, without waiting. Every granted
      * hold has been passed to release or detach before. */

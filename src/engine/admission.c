@@ -28,9 +28,6 @@
 /* Consecutive readers enter together. If few were queued, a writer in another client would let only
  * those few in between two of its turns. */
 #define READERS_MAX 1024
-/* A multi-key lock keeps its place for this long while it acquires its earlier names. Their server
- * may be down, which must not stop this name. */
-#define PLACE_KEPT_NS (200 * PAWLI_NS_PER_MS)
 /* A timeout is "busy" only after a reply within this time and two round trips, as for a waiter in
  * the store. */
 #define BUSY_TRUSTED_NS (PAWLI_PROBE_NS + PAWLI_STALLED_NS)
@@ -376,11 +373,6 @@ static void on_timeout_near(struct pawli_timer *timer)
     schedule(waiter->queue);
 }
 
-static void on_place_expired(struct pawli_timer *timer)
-{
-    pawli_admission_yield_place(PAWLI_CONTAINER(timer, struct pawli_admission, timer));
-}
-
 /* ---- Admission ---- */
 
 static void unlink_waiter(struct pawli_admission *waiter)
@@ -420,9 +412,6 @@ static void on_queue_timer(struct pawli_timer *timer)
     while ((waiter = next_to_admit(queue)) != NULL) {
         unlink_waiter(waiter);
         admit(waiter, pawli_boot_ns());
-        waiter->timer.fire = on_place_expired;
-        pawli_loop_timer_set(queue->client->loop, &waiter->timer,
-                             waiter->admitted_ns + PLACE_KEPT_NS);
         waiter->resume(waiter, 0, NULL);
     }
     if (next_probe_ns(queue) <= pawli_boot_ns())
@@ -486,6 +475,13 @@ bool pawli_admission_is_full(struct pawl_client *client, const struct pawli_hold
                      pawli_overload_prefers_newest(&queue->overload, pawli_boot_ns(), 0));
 }
 
+int pawli_admission_count_waiters(struct pawl_client *client, const struct pawli_name *name)
+{
+    const struct pawli_local_queue *queue = find_queue(client, name);
+
+    return queue != NULL ? queue->n_blocked + queue->n_deferred : 0;
+}
+
 int pawli_admission_defer(struct pawl_client *client, struct pawli_admission *waiter)
 {
     struct pawli_local_queue *queue = find_queue(client, waiter->hold->name);
@@ -523,7 +519,6 @@ int pawli_admission_enter_store(struct pawl_client *client, struct pawli_admissi
         admit(waiter, waiter->arrived_ns);
     }
     waiter->state = PAWLI_ADMISSION_IN_STORE;
-    pawli_loop_timer_clear(client->loop, &waiter->timer);
     return 0;
 }
 
@@ -591,15 +586,16 @@ void pawli_admission_leave(struct pawli_admission *waiter, int result, const cha
         record_give_up(queue, waiter);
     if (waiter->state == PAWLI_ADMISSION_IN_STORE && queue->refs > 1)
         record_store_result(queue, waiter, result, detail);
-    unlink_waiter(waiter);
-    schedule(queue);
-    queue_unref(queue);
+    pawli_admission_withdraw(waiter);
 }
 
-void pawli_admission_yield_place(struct pawli_admission *waiter)
+void pawli_admission_withdraw(struct pawli_admission *waiter)
 {
-    if (waiter->state == PAWLI_ADMISSION_ADMITTED)
-        pawli_admission_leave(waiter, 0, NULL);
+    if (waiter->state == PAWLI_ADMISSION_NONE)
+        return;
+    unlink_waiter(waiter);
+    schedule(waiter->queue);
+    queue_unref(waiter->queue);
 }
 
 void pawli_admission_admit_owner(struct pawl_client *client, const struct pawli_hold *granted)

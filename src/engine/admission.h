@@ -21,7 +21,7 @@
 enum pawli_admission_state {
     PAWLI_ADMISSION_NONE,
     PAWLI_ADMISSION_DEFERRED, /* waits in the local queue */
-    PAWLI_ADMISSION_ADMITTED, /* has a place, but a multi-key lock first needs its earlier names */
+    PAWLI_ADMISSION_ADMITTED, /* only during resume, which must enter the store or leave */
     PAWLI_ADMISSION_IN_STORE  /* the backend is acquiring the hold */
 };
 
@@ -50,6 +50,9 @@ struct pawli_admission {
 /* Whether a new acquire of this hold has to wait in the client. */
 bool pawli_admission_is_full(struct pawl_client *client, const struct pawli_hold *hold);
 
+/* How many of this client's acquires are known to wait for the name, here or in the store. */
+int pawli_admission_count_waiters(struct pawl_client *client, const struct pawli_name *name);
+
 /* Adds the waiter to the local queue. Returns 0, PAWL_EQUEUEFULL or PAWL_ENOMEM. */
 int pawli_admission_defer(struct pawl_client *client, struct pawli_admission *waiter);
 
@@ -64,8 +67,8 @@ void pawli_admission_set_blocked(struct pawli_admission *waiter);
  * that the lock is only busy. */
 bool pawli_admission_timed_out_busy(const struct pawli_admission *waiter);
 
-/* If the waiter is ADMITTED, frees its place. It may still enter the store later. */
-void pawli_admission_yield_place(struct pawli_admission *waiter);
+/* The waiter leaves for a reason that says nothing about this lock. Allowed in every state. */
+void pawli_admission_withdraw(struct pawli_admission *waiter);
 
 /* The acquire has this result. Allowed in every state. */
 void pawli_admission_leave(struct pawli_admission *waiter, int result, const char *detail);

@@ -13,6 +13,7 @@
 #include "backend/backend.h"
 #include "core/lease_fsm.h"
 #include "core/lock_name.h"
+#include "core/restarts.h"
 #include "core/result.h"
 #include "core/validity.h"
 #include "engine/admission.h"
@@ -45,6 +46,21 @@ void pawli_handle_unref(struct pawl_lock *lock)
         pawli_part_unref(lock->parts[i]);
     pawli_client_unref(lock->client);
     free(lock);
+}
+
+static bool is_held(const struct pawli_part *part)
+{
+    return part->lease != NULL;
+}
+
+static bool is_pending(const struct pawli_part *part)
+{
+    return part->state == PAWLI_HOLD_DEFERRED || part->state == PAWLI_HOLD_ACQUIRING;
+}
+
+static bool is_unrequested(const struct pawli_part *part)
+{
+    return part->state == PAWLI_HOLD_NEW && !is_held(part);
 }
 
 /* ---- Events ---- */
@@ -235,7 +251,7 @@ static void on_release_timeout(struct pawli_timer *timer)
     int64_t left_ns;
     int error;
 
-    for (size_t i = 0; i < lock->n_granted; i++) {
+    for (size_t i = 0; i < lock->n_parts; i++) {
         struct pawli_part *stored = lock->parts[i]->stored;
 
         if (stored->release.pending && stored->handle == lock) {
@@ -264,8 +280,9 @@ static void start_release(struct pawli_task *task)
         pawli_loop_timer_set(client->loop, &lock->release.timer,
                              pawli_after_ns(client->opts.release_timeout_ms));
     lock->release.n_pending = lock->n_granted;
-    for (size_t i = 0; i < lock->n_granted; i++)
-        release_part(lock->parts[i], caller_waiting);
+    for (size_t i = 0; i < lock->n_parts; i++)
+        if (is_held(lock->parts[i]))
+            release_part(lock->parts[i], caller_waiting);
     pawli_handle_unref(lock);
 }
 
@@ -274,10 +291,13 @@ static void start_detach(struct pawli_task *task)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, release_op.start);
 
-    for (size_t i = 0; i < lock->n_granted; i++) {
+    for (size_t i = 0; i < lock->n_parts; i++) {
         struct pawli_part *part = lock->parts[i];
-        bool last = pawli_lease_leave(part);
+        bool last;
 
+        if (!is_held(part))
+            continue;
+        last = pawli_lease_leave(part);
         part->stored->detached = true;
         if (last)
             pawli_part_release_hold(part->stored, 0);
@@ -346,7 +366,9 @@ int pawli_handle_detach_alone(struct pawl_lock *lock)
 
 /* ---- Acquire ---- */
 
-static void acquire_part(struct pawli_part *part);
+static void advance(struct pawl_lock *lock);
+static void schedule_restart(struct pawl_lock *lock);
+static void end_deferral(struct pawli_admission *waiter, int result, const char *detail);
 
 /* The store must keep a lock past the maximum hold time, for the grace period and the drift margin.
  * Otherwise the lease would expire before the holder gets PAWL_EVENT_EXPIRING. */
@@ -358,6 +380,40 @@ static int64_t lifetime_extra_ms(const struct pawli_part *part)
     return (extra_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
 }
 
+/* The caller sets the name, the owner and the hold id. `given_owner` is the user's, or NULL.
+ * Returns NULL if there is no memory. */
+static struct pawli_part *part_new(struct pawl_lock *lock, const struct pawli_hold *hold,
+                                   int64_t grace_ms, const struct pawl_owner *given_owner)
+{
+    struct pawl_client *client = lock->client;
+    struct pawli_part *part = calloc(1, offsetof(struct pawli_part, hold) + client->hold_size);
+
+    if (part == NULL)
+        return NULL;
+    *part = (struct pawli_part){ .refs = 1,
+                                 .client = pawli_client_ref(client),
+                                 .handle = lock,
+                                 .notify = on_part_event,
+                                 .stored = part,
+                                 .lease_ms = hold->lease_ms,
+                                 .requested_ms = hold->lease_ms,
+                                 .max_hold_ms = lock->acquire.max_hold_ms,
+                                 .grace_ms = grace_ms,
+                                 .admission = { .hold = &part->hold,
+                                                .may_reenter = given_owner != NULL,
+                                                .has_imported_owner =
+                                                    given_owner != NULL && given_owner->is_imported,
+                                                .resume = end_deferral },
+                                 .hold = *hold };
+    part->hold.owner = part->owner.text;
+    part->hold.count = 1;
+    if (part->max_hold_ms != PAWL_UNLIMITED)
+        part->hold.max_lifetime_ms = part->max_hold_ms + lifetime_extra_ms(part);
+    pawli_list_init(&part->lease_link);
+    pawli_list_init(&part->hold.link);
+    return part;
+}
+
 static void inherit_hard_deadline(struct pawli_part *part, int64_t hard_deadline_ms)
 {
     int64_t left_ms = hard_deadline_ms - lifetime_extra_ms(part);
@@ -366,16 +422,21 @@ static void inherit_hard_deadline(struct pawli_part *part, int64_t hard_deadline
         part->max_hold_ms = MAX(left_ms, 0);
 }
 
-static void count_acquire(const struct pawli_part *part, int result, bool reentry)
+/* Only the final result counts, whatever the attempts before it have got. */
+static void count_acquire(const struct pawl_lock *lock, int result)
 {
-    struct pawli_stats *stats = &part->client->stats;
+    struct pawli_stats *stats = &lock->client->stats;
 
     stats->waiting--;
     if (result == 0) {
-        stats->acquires++;
-        if (reentry)
-            stats->reentries++;
-        pawli_hist_add(&stats->wait_ms, pawli_boot_ns() - part->hold.started_ns);
+        int64_t waited_ns = pawli_boot_ns() - lock->acquire.started_ns;
+
+        for (size_t i = 0; i < lock->n_parts; i++) {
+            lock->parts[i]->lease->was_used = true;
+            stats->acquires++;
+            stats->reentries += lock->parts[i]->reentered;
+            pawli_hist_add(&stats->wait_ms, waited_ns);
+        }
     } else if (result == PAWL_ECANCELED) {
         stats->canceled++;
     } else if (result == PAWL_EBUSY) {
@@ -394,7 +455,8 @@ static int accept_grant(struct pawli_part *part, const struct pawli_grant *grant
         part->lease_ms = grant->lease_ms;
     if (grant->hard_deadline_ms != 0)
         inherit_hard_deadline(part, grant->hard_deadline_ms);
-    if (!part->client->draining)
+    part->reentered = grant->hold_count > 1;
+    if (!part->client->draining && part->handle != NULL)
         rc = pawli_lease_join(part, grant);
     if (rc < 0)
         pawli_part_release_hold(part, 0);
@@ -414,10 +476,28 @@ static void refuse_after_release(struct pawl_lock *lock, int result, const char 
     (void)end_hold(lock, false);
 }
 
+/* Ends the part's wait, if it has one. Its result no longer concerns the handle. */
+static void abandon_request(struct pawli_part *part)
+{
+    enum pawli_hold_state state = part->state;
+
+    part->handle = NULL;
+    part->state = PAWLI_HOLD_ENDING;
+    pawli_admission_withdraw(&part->admission);
+    if (state == PAWLI_HOLD_DEFERRED)
+        pawli_list_remove(&part->active_link);
+    else if (state == PAWLI_HOLD_ACQUIRING)
+        part->client->backend->cancel(part->client->store, &part->hold, PAWL_ECANCELED);
+}
+
 static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
 {
-    if (lock->deferred != NULL) /* an earlier name may have failed while it had a place */
-        pawli_admission_leave(&lock->deferred->admission, result, NULL);
+    lock->acquire.is_running = false;
+    pawli_loop_timer_clear(lock->client->loop, &lock->acquire.restart_timer);
+    for (size_t i = 0; result != 0 && i < lock->n_parts; i++)
+        if (!is_held(lock->parts[i]))
+            abandon_request(lock->parts[i]);
+    count_acquire(lock, result);
     if (result != 0 && lock->n_granted > 0 && !atomic_load(&lock->released)) {
         refuse_after_release(lock, result, detail);
         return;
@@ -442,33 +522,54 @@ int64_t pawli_part_result_by_ns(const struct pawli_part *part)
     return MAX(part->hold.deadline_ns, part->hold.attempt_until_ns);
 }
 
-/* All names share the time of one try. But waiting for a busy name can use that time up, and a free
- * name after it would then fail for want of a reply. So after a wait, the time starts again. */
-static void acquire_next_part(struct pawl_lock *lock)
+/* Call it at the first reply for a part. Returns how long that took. */
+static int64_t record_reply(const struct pawli_part *part)
 {
-    struct pawli_part *next = lock->parts[lock->n_granted];
-    bool waited = lock->deferred != NULL;
+    struct pawli_restarts *restarts = &part->handle->acquire.restarts;
+    int64_t reply_ns = pawli_boot_ns() - MAX(part->hold.started_ns, part->admission.admitted_ns);
 
-    for (size_t i = 0; i < lock->n_granted; i++)
-        waited |= lock->parts[i]->waited;
-    next->hold.started_ns = pawli_boot_ns();
-    if (waited && !next->hold.try_once) {
-        set_attempt_time(lock->client, &next->hold, next->hold.started_ns);
-        lock->acquire_op.deadline_ns = pawli_part_result_by_ns(next);
-    }
-    acquire_part(next);
+    restarts->slowest_reply_ns = MAX(restarts->slowest_reply_ns, reply_ns);
+    return reply_ns;
+}
+
+static struct pawli_part *lead_of(const struct pawl_lock *lock)
+{
+    return lock->parts[lock->acquire.lead];
+}
+
+static bool is_delayed(const struct pawl_lock *lock)
+{
+    return lock->acquire.has_waited || lock->acquire.restarts.count > 0;
 }
 
 static void on_part_acquired(struct pawli_part *part, int result, const char *detail)
 {
     struct pawl_lock *lock = part->handle;
 
-    if (result != 0 || ++lock->n_granted == lock->n_parts)
+    lock->n_granted += result == 0;
+    if (!lock->acquire.is_running) /* end_acquire() is canceling the other parts */
+        return;
+    if (result != 0 || lock->n_granted == lock->n_parts) {
         end_acquire(lock, result, detail);
-    else if (lock->acquire_op.done)
+        return;
+    }
+    if (lock->acquire_op.done) {
         end_acquire(lock, PAWL_ECANCELED, NULL);
-    else
-        acquire_next_part(lock);
+        return;
+    }
+    if (!part->waited)
+        (void)record_reply(part);
+    part->had_turn |= part == lead_of(lock);
+    if (part == lead_of(lock) && is_delayed(lock))
+        pawli_restarts_record_turn(&lock->acquire.restarts,
+                                   pawli_boot_ns() - part->hold.started_ns);
+    advance(lock);
+}
+
+static void count_wait(struct pawl_lock *lock)
+{
+    lock->client->stats.waits += !lock->acquire.has_waited;
+    lock->acquire.has_waited = true;
 }
 
 static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_grant *grant,
@@ -487,8 +588,8 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
     part->state = PAWLI_HOLD_ENDING;
     if (grant != NULL)
         result = accept_grant(part, grant);
-    count_acquire(part, result, grant != NULL && grant->hold_count > 1);
-    on_part_acquired(part, result, detail);
+    if (part->handle != NULL)
+        on_part_acquired(part, result, detail);
 }
 
 static void on_waiting(struct pawli_hold *hold)
@@ -497,13 +598,12 @@ static void on_waiting(struct pawli_hold *hold)
     struct pawli_lease *lease;
 
     pawli_admission_set_blocked(&part->admission);
-    if (part->waited)
+    if (part->waited || part->state != PAWLI_HOLD_ACQUIRING)
         return;
     part->waited = true;
-    part->client->stats.waits++;
-    /* The holder of this name may wait for the later one, so do not keep a place there. */
-    if (part->state == PAWLI_HOLD_ACQUIRING && part->handle->deferred != NULL)
-        pawli_admission_yield_place(&part->handle->deferred->admission);
+    part->restart_ns = pawli_boot_ns() + pawli_restarts_busy_limit_ns(record_reply(part));
+    count_wait(part->handle);
+    schedule_restart(part->handle);
     lease = pawli_lease_find(part);
     /* The owner holds this lock, so the store should have granted a re-entry. As it reports the
      * lock busy, the lease may be lost or revoked. A renewal finds out. */
@@ -558,43 +658,16 @@ static bool apply_outage(struct pawli_part *part, const struct pawli_outage *out
     return true;
 }
 
-/* ---- Admission ---- */
+/* ---- Requesting one name ---- */
 
-/* Returns the part for which the handle must wait in this client, or NULL. A multi-key lock waits
- * for a crowded name before it acquires the earlier ones, or every caller that times out would have
- * locked those too. After that it can wait only for its first name, while it blocks nobody. */
-static struct pawli_part *part_to_defer(const struct pawl_lock *lock)
+/* Whether the part has to wait in this client. An acquire that keeps its other names meanwhile goes
+ * straight to the store, so that it blocks them for as short a time as it can. */
+static bool must_defer(const struct pawli_part *part)
 {
-    size_t end = lock->deferred == NULL ? lock->n_parts : 1;
-
-    if (lock->deferred == lock->parts[0] || lock->parts[0]->hold.try_once)
-        return NULL;
-    for (size_t i = lock->n_granted; i < end; i++) {
-        struct pawli_part *part = lock->parts[i];
-
-        if (pawli_admission_is_full(lock->client, &part->hold) && pawli_lease_find(part) == NULL)
-            return part;
-    }
-    return NULL;
-}
-
-static void end_deferral(struct pawli_admission *waiter, int result, const char *detail)
-{
-    struct pawli_part *part = PAWLI_CONTAINER(waiter, struct pawli_part, admission);
-    struct pawl_lock *lock = part->handle;
-
-    part->state = PAWLI_HOLD_NEW;
-    pawli_list_remove(&part->active_link);
-    if (result != 0) {
-        count_acquire(part, result, false);
-        end_acquire(lock, result, detail);
-        return;
-    }
-    lock->client->stats.waiting--; /* acquire_part() counts it again */
-    if (part == lock->parts[lock->n_granted])
-        acquire_part(part);
-    else
-        acquire_next_part(lock);
+    if (part->hold.try_once || part->admission.state == PAWLI_ADMISSION_ADMITTED ||
+        (part->handle->acquire.is_sorted && part->handle->n_granted > 0))
+        return false;
+    return pawli_admission_is_full(part->client, &part->hold) && pawli_lease_find(part) == NULL;
 }
 
 static void defer_part(struct pawli_part *part)
@@ -605,14 +678,11 @@ static void defer_part(struct pawli_part *part)
     int rc;
 
     (void)apply_outage(part, &outage);
-    if (part->handle->deferred != NULL)
-        pawli_admission_yield_place(&part->handle->deferred->admission);
-    part->handle->deferred = part;
-    part->state = PAWLI_HOLD_DEFERRED;
-    pawli_list_append(&client->active_parts, &part->active_link);
     rc = pawli_admission_defer(client, &part->admission);
     if (rc == 0) {
-        on_waiting(&part->hold);
+        part->state = PAWLI_HOLD_DEFERRED;
+        pawli_list_append(&client->active_parts, &part->active_link);
+        count_wait(part->handle);
         return;
     }
     (void)snprintf(
@@ -620,15 +690,12 @@ static void defer_part(struct pawli_part *part)
         "this client already has %d waiters for %s, which is the limit; shorten the wait "
         "timeout, or limit the rate of requests",
         PAWL_WAITERS_MAX, pawli_printable(part->hold.name->text, part->hold.name->len, name));
-    end_deferral(&part->admission, rc, rc == PAWL_EQUEUEFULL ? detail : NULL);
+    end_acquire(part->handle, rc, rc == PAWL_EQUEUEFULL ? detail : NULL);
 }
-
-/* ---- Starting and canceling ---- */
 
 static void acquire_part(struct pawli_part *part)
 {
     struct pawl_client *client = part->client;
-    struct pawli_part *crowded;
     struct pawli_outage outage;
     int rc;
 
@@ -636,20 +703,18 @@ static void acquire_part(struct pawli_part *part)
         on_part_acquired(part, PAWL_ECLOSED, NULL);
         return;
     }
-    client->stats.waiting++;
     if (pawli_lease_nest(part)) {
-        count_acquire(part, 0, true);
+        part->reentered = true;
+        pawli_admission_withdraw(&part->admission);
         on_part_acquired(part, 0, NULL);
         return;
     }
-    crowded = part_to_defer(part->handle);
-    if (crowded != NULL) {
-        defer_part(crowded);
+    if (must_defer(part)) {
+        defer_part(part);
         return;
     }
     outage = client->backend->outage(client->store, part->hold.name);
     if (apply_outage(part, &outage) && part->hold.try_once) {
-        count_acquire(part, outage.error, false);
         on_part_acquired(part, outage.error, outage.detail);
         return;
     }
@@ -661,6 +726,258 @@ static void acquire_part(struct pawli_part *part)
     if (rc < 0) {
         on_acquired(&part->hold, rc, NULL, NULL);
         on_finished(&part->hold);
+    }
+}
+
+/* All names share the time of one try. But waiting for a busy name can use that time up, and a free
+ * name after it would then fail for want of a reply. So after a wait, the time starts again. */
+static void acquire_further_part(struct pawli_part *part)
+{
+    struct pawl_lock *lock = part->handle;
+
+    part->hold.started_ns = pawli_boot_ns();
+    if (is_delayed(lock) && !part->hold.try_once) {
+        set_attempt_time(lock->client, &part->hold, part->hold.started_ns);
+        lock->acquire_op.deadline_ns = pawli_part_result_by_ns(part);
+    }
+    acquire_part(part);
+}
+
+/* ---- Several names ----
+ *
+ * An acquire waits for one name, its lead, and then requests the others together. If one of them is
+ * busy, it restarts: that name becomes the lead, and it abandons all others. See docs/engine.md. */
+
+/* Finds the part before `end` with the most waiters in this client. Returns false if none has any.
+ */
+static bool find_busiest(const struct pawl_lock *lock, size_t end, size_t *ret_index)
+{
+    int most = 0;
+
+    for (size_t i = 0; i < end; i++) {
+        int n_waiters = pawli_admission_count_waiters(lock->client, lock->parts[i]->hold.name);
+
+        if (n_waiters > most && pawli_lease_find(lock->parts[i]) == NULL) {
+            most = n_waiters;
+            *ret_index = i;
+        }
+    }
+    return most > 0;
+}
+
+static bool is_blocked(const struct pawli_part *part)
+{
+    return part->state == PAWLI_HOLD_DEFERRED || (is_pending(part) && part->waited);
+}
+
+static bool awaits_first_turn(const struct pawli_part *part)
+{
+    return is_blocked(part) && !part->had_turn;
+}
+
+static bool awaits_reply(const struct pawli_part *part)
+{
+    return is_pending(part) && !is_blocked(part);
+}
+
+static bool is_crowded(const struct pawli_part *part)
+{
+    return is_unrequested(part) && must_defer(part);
+}
+
+/* Returns the index of the first part that matches, or n_parts. */
+static size_t find_part(const struct pawl_lock *lock, bool (*matches)(const struct pawli_part *))
+{
+    size_t i = 0;
+
+    while (i < lock->n_parts && !matches(lock->parts[i]))
+        i++;
+    return i;
+}
+
+static bool has_shards(const struct pawl_client *client)
+{
+    return client->backend->has_shards != NULL && client->backend->has_shards(client->store);
+}
+
+static int64_t restart_due_ns(const struct pawl_lock *lock)
+{
+    size_t blocked = find_part(lock, is_blocked), lead = lock->acquire.lead;
+
+    /* Two acquires can each hold the name that the other needs. If both restarted, they would only
+     * swap their names. So the one whose lead sorts later restarts at once, and the other waits. */
+    if (blocked < lead)
+        return 0;
+    if (lock->n_granted == 0)
+        return PAWLI_NEVER;
+    if (blocked > lead && blocked < lock->n_parts)
+        return lock->parts[blocked]->restart_ns;
+    if (find_part(lock, awaits_reply) == lock->n_parts)
+        return 0;
+    return pawli_boot_ns() +
+           pawli_restarts_silence_limit_ns(&lock->acquire.restarts, has_shards(lock->client));
+}
+
+static void schedule_restart(struct pawl_lock *lock)
+{
+    if (lock->acquire.is_running && !lock->acquire.is_sorted)
+        pawli_loop_timer_set(lock->client->loop, &lock->acquire.restart_timer,
+                             restart_due_ns(lock));
+}
+
+/* Requests the parts from `first` to before `end`. Any of them can end the acquire at once. */
+static void request_parts(struct pawl_lock *lock, size_t first, size_t end)
+{
+    /* Two acquires that request free names together can each get some. Without the time to restart,
+     * both would fail where one try succeeds. */
+    int64_t needed_ns = 4 * pawli_restarts_busy_limit_ns(lock->acquire.restarts.slowest_reply_ns);
+    bool one_by_one = pawli_boot_ns() + needed_ns > lead_of(lock)->hold.deadline_ns;
+
+    handle_ref(lock)->acquire.is_requesting = true;
+    for (size_t i = first; i < end && lock->acquire.is_running; i++) {
+        if (is_unrequested(lock->parts[i]))
+            acquire_further_part(lock->parts[i]);
+        if (one_by_one && is_pending(lock->parts[i]))
+            break;
+    }
+    lock->acquire.is_requesting = false;
+    schedule_restart(lock);
+    pawli_handle_unref(lock);
+}
+
+/* Continues an acquire that lacks some of its names. */
+static void advance(struct pawl_lock *lock)
+{
+    size_t crowded;
+
+    if (lock->acquire.is_requesting)
+        return;
+    if (find_part(lock, is_pending) < lock->n_parts)
+        schedule_restart(lock);
+    else if (find_part(lock, is_unrequested) == lock->n_parts)
+        return; /* a cancellation has not been reported yet */
+    else if (lock->acquire.is_sorted)
+        acquire_further_part(lock->parts[find_part(lock, is_unrequested)]);
+    else if (is_unrequested(lead_of(lock)))
+        acquire_further_part(lead_of(lock));
+    else if ((crowded = find_part(lock, is_crowded)) < lock->n_parts)
+        request_parts(lock, crowded, crowded + 1); /* the others would only be abandoned */
+    else
+        request_parts(lock, 0, lock->n_parts);
+}
+
+/* A hold serves one request, and the backend needs it until its cleanup is over. So an abandoned
+ * part is replaced by a new one. Returns 0, PAWL_ENOMEM or PAWL_ESYSTEM. */
+static int replace_part(struct pawl_lock *lock, size_t index)
+{
+    struct pawli_part *old = lock->parts[index];
+    struct pawli_part *part =
+        part_new(lock, &old->hold, old->grace_ms, old->admission.may_reenter ? &old->owner : NULL);
+
+    if (part == NULL)
+        return PAWL_ENOMEM;
+    part->hold.name = pawli_name_ref(old->hold.name);
+    part->owner = old->owner;
+    part->had_turn = old->had_turn;
+    if (pawli_random_id(part->hold.id) < 0) {
+        pawli_part_unref(part);
+        return PAWL_ESYSTEM;
+    }
+    if (is_held(old)) {
+        lock->n_granted--;
+        /* If the owner held the name before, another part relies on the hold, which then stays. */
+        if (pawli_lease_leave(old))
+            pawli_part_release_hold(old->stored, atomic_load(&old->lease->lost));
+        old->handle = NULL;
+    } else {
+        abandon_request(old);
+    }
+    lock->parts[index] = part;
+    pawli_part_unref(old);
+    return 0;
+}
+
+/* The new lead keeps its place in its queue. */
+static void restart(struct pawl_lock *lock, size_t lead)
+{
+    int rc = 0;
+
+    lock->acquire.restarts.count++;
+    /* The turns so far say nothing about a name that has had none, and that may be the crowded one.
+     */
+    if (pawli_restarts_is_starving(&lock->acquire.restarts)) {
+        lead = find_part(lock, awaits_first_turn);
+        lock->acquire.is_sorted = lead == lock->n_parts;
+    }
+    lock->acquire.lead = lock->acquire.is_sorted ? 0 : lead;
+    for (size_t i = 0; i < lock->n_parts && rc == 0; i++) {
+        const struct pawli_part *part = lock->parts[i];
+
+        if (is_held(part) || (i != lock->acquire.lead && !is_unrequested(part)))
+            rc = replace_part(lock, i);
+    }
+    if (rc < 0) {
+        end_acquire(lock, rc, NULL);
+        return;
+    }
+    /* What has happened to the abandoned names must not reach the holder of the new ones. */
+    lock->n_at_risk = 0;
+    lock->lost_notified = lock->expiring_notified = false;
+    pawli_events_discard(&lock->events);
+    advance(lock);
+}
+
+/* After the wait timeout, the next reply that shows a busy name ends the acquire. A restart could
+ * then only turn a grant into a failure. */
+static bool may_restart(const struct pawl_lock *lock)
+{
+    return !lock->acquire.is_sorted && !lock->acquire_op.done &&
+           !atomic_load(&lock->client->closed) && pawli_boot_ns() < lead_of(lock)->hold.deadline_ns;
+}
+
+static void on_restart_timer(struct pawli_timer *timer)
+{
+    struct pawl_lock *lock = PAWLI_CONTAINER(timer, struct pawl_lock, acquire.restart_timer);
+    size_t blocked = find_part(lock, is_blocked);
+
+    if (may_restart(lock))
+        restart(lock, blocked < lock->n_parts ? blocked : find_part(lock, is_pending));
+}
+
+/* A turn at a crowded name is wasted if another name stays busy, and a whole crowd may need that
+ * name. So the first attempt checks its other names when it is admitted. It checks only those that
+ * sort earlier, or two crowds could move back and forth between two names. */
+static void admit_first_lead(struct pawl_lock *lock)
+{
+    size_t lead = lock->acquire.lead, busiest;
+
+    if (find_busiest(lock, lead, &busiest)) {
+        abandon_request(lock->parts[lead]);
+        restart(lock, busiest);
+        return;
+    }
+    handle_ref(lock);
+    acquire_part(lock->parts[lead]);
+    request_parts(lock, 0, lead);
+    pawli_handle_unref(lock);
+}
+
+/* ---- Starting and canceling ---- */
+
+static void end_deferral(struct pawli_admission *waiter, int result, const char *detail)
+{
+    struct pawli_part *part = PAWLI_CONTAINER(waiter, struct pawli_part, admission);
+    struct pawl_lock *lock = part->handle;
+
+    part->state = PAWLI_HOLD_NEW;
+    pawli_list_remove(&part->active_link);
+    if (result != 0) {
+        pawli_admission_leave(waiter, result, NULL);
+        end_acquire(lock, result, detail);
+    } else if (part == lead_of(lock) && lock->acquire.restarts.count == 0 && may_restart(lock)) {
+        admit_first_lead(lock);
+    } else {
+        acquire_part(part);
     }
 }
 
@@ -677,14 +994,20 @@ static void cancel_part(struct pawli_part *part, int result)
 
 static void start_acquire(struct pawli_task *task)
 {
-    acquire_part(PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.start)->parts[0]);
+    struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.start);
+
+    lock->client->stats.waiting++;
+    lock->acquire.is_running = true;
+    if (!lock->acquire.is_sorted)
+        (void)find_busiest(lock, lock->n_parts, &lock->acquire.lead);
+    acquire_part(lead_of(lock));
 }
 
 static void on_cancel(struct pawli_task *task)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, acquire_op.cancel);
 
-    for (size_t i = lock->n_granted; i < lock->n_parts; i++)
+    for (size_t i = 0; i < lock->n_parts; i++)
         cancel_part(lock->parts[i], PAWL_ECANCELED);
     pawli_operation_unref(&lock->acquire_op);
 }
@@ -708,8 +1031,7 @@ static struct pawli_hold describe_hold(const struct pawl_client *client,
                                .lease_ms = opts->lease_ms,
                                .min_hold_ms = opts->min_hold_ms,
                                .started_ns = pawli_boot_ns(),
-                               .deadline_ns = PAWLI_NEVER,
-                               .count = 1 };
+                               .deadline_ns = PAWLI_NEVER };
 
     if (opts->wait_ms != PAWL_FOREVER)
         hold.deadline_ns = hold.started_ns + opts->wait_ms * PAWLI_NS_PER_MS;
@@ -717,7 +1039,8 @@ static struct pawli_hold describe_hold(const struct pawl_client *client,
     return hold;
 }
 
-/* All clients acquire names in the same order, so they cannot deadlock. Drops a repeated name. */
+/* All clients sort names alike, so acquires that follow this order cannot deadlock. Drops a
+ * repeated name. */
 static void insert_part(struct pawl_lock *lock, struct pawli_part *part)
 {
     size_t place = 0;
@@ -739,7 +1062,6 @@ static int identify_part(struct pawli_part *part, const struct pawl_owner *owner
 {
     if (part->handle->n_parts > 0)
         owner = &part->handle->parts[0]->owner;
-    part->hold.owner = part->owner.text;
     if (owner == NULL)
         return pawli_random_two_ids(part->owner.text, part->hold.id);
     part->owner = *owner;
@@ -750,30 +1072,11 @@ static int add_part(struct pawl_lock *lock, const char *name, const struct pawl_
                     const struct pawli_hold *hold)
 {
     struct pawl_client *client = lock->client;
-    struct pawli_part *part = calloc(1, offsetof(struct pawli_part, hold) + client->hold_size);
+    struct pawli_part *part = part_new(lock, hold, opts->grace_ms, opts->owner);
     int rc;
 
     if (part == NULL)
         return pawli_fail(PAWL_ENOMEM, "out of memory");
-    *part = (struct pawli_part){ .refs = 1,
-                                 .client = pawli_client_ref(client),
-                                 .handle = lock,
-                                 .notify = on_part_event,
-                                 .stored = part,
-                                 .lease_ms = opts->lease_ms,
-                                 .requested_ms = opts->lease_ms,
-                                 .max_hold_ms = opts->max_hold_ms,
-                                 .grace_ms = opts->grace_ms,
-                                 .admission = { .hold = &part->hold,
-                                                .may_reenter = opts->owner != NULL,
-                                                .has_imported_owner =
-                                                    opts->owner != NULL && opts->owner->is_imported,
-                                                .resume = end_deferral },
-                                 .hold = *hold };
-    if (opts->max_hold_ms != PAWL_UNLIMITED)
-        part->hold.max_lifetime_ms = opts->max_hold_ms + lifetime_extra_ms(part);
-    pawli_list_init(&part->lease_link);
-    pawli_list_init(&part->hold.link);
     rc = pawli_name_new(client->opts.prefix, name, name == NULL ? 0 : strlen(name),
                         &part->hold.name);
     if (rc == 0 && identify_part(part, opts->owner) < 0)
@@ -798,6 +1101,11 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
     atomic_init(&lock->wakeup, PAWLI_NO_WAKEUP);
     lock->client = pawli_client_ref(client);
     lock->release.timer.fire = on_release_timeout;
+    lock->acquire.restart_timer.fire = on_restart_timer;
+    lock->acquire.started_ns = hold.started_ns;
+    lock->acquire.max_hold_ms = opts->max_hold_ms;
+    /* Two tries that requested their names together could each get one, and both fail. */
+    lock->acquire.is_sorted = hold.try_once || n_names == 1;
     lock->events = (struct pawli_events){ .thread = &client->event_thread,
                                           .lock = lock,
                                           .cb = opts->on_event,
@@ -843,12 +1151,13 @@ static void detach_for_close(struct pawl_lock *lock)
 
     if (atomic_load(&lock->released))
         return;
-    for (size_t i = 0; i < lock->n_granted; i++) {
+    for (size_t i = 0; i < lock->n_parts; i++) {
         const struct pawli_name *held = lock->parts[i]->hold.name;
 
-        pawli_log(&lock->client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_LEFT_TO_EXPIRE,
-                  "lock %s is still held at shutdown and is left to expire",
-                  pawli_printable(held->text, held->len, name));
+        if (is_held(lock->parts[i]))
+            pawli_log(&lock->client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_LEFT_TO_EXPIRE,
+                      "lock %s is still held at shutdown and is left to expire",
+                      pawli_printable(held->text, held->len, name));
     }
     (void)end_hold(lock, true);
 }

@@ -11,6 +11,7 @@
 
 #include <pawl.h>
 
+#include "core/restarts.h"
 #include "engine/context.h"
 #include "engine/lease.h"
 #include "platform/platform.h"
@@ -27,8 +28,18 @@ struct pawl_lock {
     struct pawli_operation release_op; /* embedded, so that releasing needs no memory */
 
     /* Loop only. */
-    size_t n_granted;            /* the parts are acquired in order */
-    struct pawli_part *deferred; /* the last part that has had to wait for admission, or NULL */
+    size_t n_granted; /* parts that have joined a lease */
+    struct {
+        bool is_running;
+        bool is_requesting; /* a loop over the parts is on the stack */
+        bool has_waited;    /* a name was busy, or crowded in this client */
+        bool is_sorted;     /* it takes the names one by one in their order, and keeps them */
+        size_t lead;        /* otherwise, the part for which it waits while it holds nothing */
+        int64_t started_ns;
+        int64_t max_hold_ms; /* as requested */
+        struct pawli_restarts restarts;
+        struct pawli_timer restart_timer;
+    } acquire;
     size_t n_at_risk;
     bool expiring_notified;
     bool lost_notified;
@@ -43,7 +54,7 @@ struct pawl_lock {
     } refusal;
 
     size_t n_parts;
-    struct pawli_part *parts[]; /* sorted by name */
+    struct pawli_part *parts[]; /* sorted by name. A restart replaces them. */
 };
 
 /* Creates a handle and prepares its acquire_op, each with one reference. The options must be valid

@@ -42,12 +42,23 @@ static int count_relying_parts(const struct pawli_part *stored)
     return n;
 }
 
-static void check_acquiring(const struct pawli_part *part)
+static void check_pending(const struct pawli_part *part)
 {
     const struct pawl_lock *lock = part->handle;
+    const struct pawli_timer *timer = &lock->acquire.restart_timer;
+    bool is_ending =
+        lock->acquire_op.done || lock->client->closed || pawli_boot_ns() >= part->hold.deadline_ns;
 
-    PAWL_INVARIANT(2, lock->n_granted < lock->n_parts && lock->parts[lock->n_granted] == part);
-    PAWL_INVARIANT(2, part->lease == NULL);
+    PAWL_INVARIANT(2, lock->acquire.is_running && part->lease == NULL);
+    if (lock->acquire.is_sorted)
+        PAWL_INVARIANT(2, lock->parts[lock->n_granted] == part);
+    else if (lock->n_granted > 0 && !is_ending)
+        PAWL_INVARIANT(2, pawli_timer_is_set(timer) && timer->at_ns != PAWLI_NEVER);
+}
+
+static void check_acquiring(const struct pawli_part *part)
+{
+    check_pending(part);
     PAWL_INVARIANT(
         3, fires_by(pawli_loop_next_timer_ns(part->client->loop), pawli_part_result_by_ns(part)));
     PAWL_INVARIANT(10, !part->client->draining);
@@ -55,11 +66,10 @@ static void check_acquiring(const struct pawli_part *part)
 
 static void check_deferred(const struct pawli_part *part)
 {
-    const struct pawl_lock *lock = part->handle;
     const struct pawli_admission *waiter = &part->admission;
 
-    PAWL_INVARIANT(11, lock->deferred == part && waiter->state == PAWLI_ADMISSION_DEFERRED);
-    PAWL_INVARIANT(11, lock->parts[lock->n_granted]->state != PAWLI_HOLD_ACQUIRING);
+    check_pending(part);
+    PAWL_INVARIANT(11, waiter->state == PAWLI_ADMISSION_DEFERRED);
     PAWL_INVARIANT(11, pawli_timer_is_set(&waiter->timer));
     PAWL_INVARIANT(11, fires_by(waiter->timer.at_ns, pawli_part_result_by_ns(part)));
     PAWL_INVARIANT(12, pawli_admission_makes_progress(waiter));

@@ -7,8 +7,8 @@
  * Holds that the backend has not finished:
  * 1. Each is in client->active_parts, and belongs to a part that is not nested. Close can therefore
  *    find all of them.
- * 2. A hold that is being acquired is the next part of its handle, and has no lease. So a handle
- *    acquires one name at a time, in the order that prevents deadlocks.
+ * 2. A hold that is being acquired has no lease. If its handle holds other names, they all sort
+ *    earlier, or a restart is scheduled, or the acquire is about to end. So there is no deadlock.
  * 3. If that acquire has a wait timeout, a timer of the loop fires by then, or by the end of the
  *    time that a try would get, if that is later.
  * 4. A granted hold is in the holds of its lease, and at least one part relies on it. hold.count is
@@ -28,7 +28,7 @@
  * 10. While close waits, some hold is unfinished and none is deferred or being acquired.
  *
  * Deferred holds, which wait for admission (admission.h) and are in client->active_parts too:
- * 11. The handle has no request in the store meanwhile, and the hold's own timer fires as in 3.
+ * 11. Rule 2 applies, and the hold's own timer fires as in 3.
  * 12. The client has admitted an acquire of the same name, or is about to. So a free lock is never
  *     left unrequested. If the hold may re-enter or will soon time out, a probe is in
  *     flight or scheduled.

@@ -114,7 +114,8 @@ static void lease_end(struct pawli_lease *lease)
     pawli_loop_timer_clear(client->loop, &lease->timer);
     pawli_loop_timer_clear(client->loop, &lease->count_timer);
     client->stats.held--;
-    pawli_hist_add(&client->stats.hold_ms, pawli_boot_ns() - lease->granted_ns);
+    if (lease->was_used)
+        pawli_hist_add(&client->stats.hold_ms, pawli_boot_ns() - lease->granted_ns);
 }
 
 void pawli_leases_drop(struct pawl_client *client)

@@ -44,7 +44,7 @@ struct pawli_part {
     struct pawl_owner owner;
     /* The part has no reference to it. It is valid while the part is being acquired, belongs to a
      * lease or is being released. If a nested part is the last to leave, its handle takes this
-     * place, so that it gets the result of the release. */
+     * place, so that it gets the result of the release. NULL once an acquire has abandoned it. */
     struct pawl_lock *handle;
     void (*notify)(struct pawli_part *part, enum pawl_event event, int result);
     struct pawli_lease *lease; /* set before the user gets the handle */
@@ -56,13 +56,16 @@ struct pawli_part {
     int64_t requested_ms; /* the lease that the acquire or the last extend asked for */
     int64_t max_hold_ms;  /* this and grace_ms apply if the part starts a new lease */
     int64_t grace_ms;
+    int64_t restart_ns; /* once it has waited: until when the acquire may keep its other names */
     enum pawli_hold_state state;
     struct pawli_admission admission;
     struct pawli_list active_link; /* in client->active_parts */
     struct pawli_list lease_link;  /* in lease->parts */
-    bool detached; /* a handle that relied on the hold was detached, so it must not be released */
-    bool waited;   /* the acquire found the lock busy, or was deferred */
-    bool at_risk;  /* got PAWL_EVENT_AT_RISK, and no PAWL_EVENT_RECOVERED yet */
+    bool detached;  /* a handle that relied on the hold was detached, so it must not be released */
+    bool waited;    /* the acquire found the lock busy in the store */
+    bool reentered; /* its owner already held the lock */
+    bool had_turn;  /* the acquire has been granted this name as its lead, in any attempt */
+    bool at_risk;   /* got PAWL_EVENT_AT_RISK, and no PAWL_EVENT_RECOVERED yet */
     struct {
         bool pending;        /* the handle waits for the result */
         bool caller_waiting; /* and so does its caller */
@@ -111,6 +114,7 @@ struct pawli_lease {
     int64_t requested_until_ns; /* latest expiry that a renewal or extend asked for */
     int64_t round_trip_ns;      /* of the request that last confirmed it */
     int64_t warn_ns; /* when to log that the maximum hold is near; PAWLI_NEVER afterwards */
+    bool was_used;   /* by an acquire that has got all its names */
     bool loss_notified;
 };
 

@@ -75,11 +75,12 @@ TEST(failed_multi_key_acquire_releases_the_keys_it_got)
     for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
         struct pawl_lock_options options = options_for(NULL);
         struct waiter waiter;
+        uint64_t n_waits = stats_of(client_a).waits;
 
         options.wait_ms = cases[i].wait_ms;
         start_pair(&waiter, client_a, key(0), key(1), options);
         if (options.wait_ms == TIMEOUT_MS)
-            EVENTUALLY(TIMEOUT_MS, stored_token(key(1)) != 0);
+            EVENTUALLY(TIMEOUT_MS, stats_of(client_a).waits > n_waits);
         if (cases[i].result == PAWL_ECANCELED)
             EXPECT(pawl_cancel(client_a, waiter.id), PAWL_OK);
         if (cases[i].result == PAWL_ECLOSED) {
@@ -120,6 +121,108 @@ TEST(opposite_key_orders_do_not_deadlock)
     EXPECT(release(a.done ? a.lock : b.lock), PAWL_OK);
     EXPECT(waiter_result(second), PAWL_OK);
     EXPECT(release(second->lock), PAWL_OK);
+}
+
+static struct pawl_lock *hold_key(struct pawl_client *client, const char *lock_name,
+                                  const struct pawl_owner *lock_owner)
+{
+    struct pawl_lock_options options = options_for(lock_owner);
+    struct pawl_lock *lock = NULL;
+
+    EXPECT(pawl_lock_acquire(client, lock_name, &options, &lock), PAWL_OK);
+    return lock;
+}
+
+/* Returns when client_a's acquire has found a name busy, and has abandoned what it had got. */
+static void await_restart(uint64_t n_held_before)
+{
+    EVENTUALLY(TIMEOUT_MS,
+               stats_of(client_a).waits > 0 && stats_of(client_a).held == n_held_before);
+}
+
+TEST(abandoned_attempt_frees_its_name_and_is_not_counted)
+{
+    struct pawl_lock *later = hold_key(client_b, key(0), NULL);
+    struct waiter cart;
+
+    start_pair(&cart, client_a, key(0), key(1), options_for(NULL));
+    await_restart(0);
+    struct pawl_lock *earlier = hold_key(client_b, key(1), NULL);
+    EXPECT(release(later), PAWL_OK);
+    EXPECT(release(hold_key(client_b, key(0), NULL)), PAWL_OK);
+    assert_false(waiter_is_done(&cart));
+    EXPECT(release(earlier), PAWL_OK);
+    expect_grant_and_release(&cart);
+
+    struct pawl_stats stats = stats_of(client_a);
+    assert_true(stats.acquires == 2 && stats.releases == 2 && stats.hold_ms.count == 2);
+    assert_true(stats.waits == 1 && stats.busy + stats.canceled + stats.failed == 0);
+}
+
+TEST(restart_keeps_a_name_that_the_owner_held_before)
+{
+    struct pawl_lock *blocker = hold_key(client_b, key(0), NULL);
+    struct pawl_lock *outer = hold_key(client_a, key(1), owner);
+    struct waiter cart;
+
+    start_pair(&cart, client_a, key(0), key(1), options_for(owner));
+    await_restart(1);
+    EVENTUALLY(TIMEOUT_MS, pawl_lock_hold_count(outer) == 1);
+    assert_int_equal(stored_token(key(1)), pawl_lock_token(outer));
+    EXPECT(release(blocker), PAWL_OK);
+    EXPECT(waiter_result(&cart), PAWL_OK);
+    assert_int_equal(pawl_lock_name_token(cart.lock, key(1)), pawl_lock_token(outer));
+    EXPECT(release(cart.lock), PAWL_STILL_HELD);
+    EXPECT(release(outer), PAWL_OK);
+}
+
+TEST(multi_key_lock_never_starts_a_minimum_hold)
+{
+    struct pawl_lock_options options = { PAWL_SIZE, .min_hold_ms = 10000 };
+    const char *keys[] = { key(0), key(1) };
+    struct pawl_lock *lock = NULL;
+
+    EXPECT(pawl_lock_acquire_many(client_a, keys, 2, &options, &lock), PAWL_ENOTSUP);
+    assert_true(stored_token(keys[0]) == 0 && stored_token(keys[1]) == 0);
+}
+
+/* A rival takes each name before it releases the other, for as long as the cart lets it. */
+TEST(patient_multi_key_lock_gets_two_names_that_are_never_free_together)
+{
+    struct pawl_lock_options patiently = { PAWL_SIZE, .wait_ms = PAWL_FOREVER };
+    struct pawl_lock_options briefly = { PAWL_SIZE, .wait_ms = 1000 };
+    struct waiter cart;
+
+    REQUIRE(PAWL_CAP_FIFO);
+    struct pawl_lock *held = hold_key(client_b, key(0), NULL), *next = NULL;
+    start_pair(&cart, client_a, key(0), key(1), patiently);
+    await_restart(0);
+    for (size_t turn = 1; pawl_lock_acquire(client_b, key(turn % 2), &briefly, &next) == 0;
+         turn++) {
+        assert_in_range(turn, 1, 100);
+        EXPECT(release(held), PAWL_OK);
+        held = next;
+    }
+    EXPECT(release(held), PAWL_OK);
+    expect_grant_and_release(&cart);
+}
+
+TEST(outage_after_a_restart_is_not_reported_as_busy)
+{
+    struct pawl_lock *blocker = hold_key(client_b, key(0), NULL);
+    struct pawl_lock_options options = { PAWL_SIZE, .wait_ms = 1500 };
+    int64_t start_ms = now_ms();
+    struct waiter cart;
+
+    start_pair(&cart, client_a, key(0), key(1), options);
+    await_restart(0);
+    pause_store();
+    /* If the machine has stalled, the store seems slow, or has replied for most of the wait. */
+    bool paused_early = now_ms() - start_ms < 150;
+    if (waiter_result(&cart) != PAWL_EBUSY || paused_early)
+        expect_store_error(cart.result);
+    resume_store();
+    pawl_lock_free(blocker);
 }
 
 static void count_losses(void *arg, struct pawl_lock *lock, enum pawl_event event, int result)

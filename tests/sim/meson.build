@@ -26,6 +26,16 @@ test('sim-long', sim,
   suite: ['sim', 'slow'],
   timeout: 600)
 
+test('sim-carts',
+  executable('test_carts', 'test_carts.c',
+    objects: sim.extract_objects(sim_world),
+    link_with: fake_redis,
+    dependencies: [libpawl_internal_dep, lua_dep, cmocka_dep]),
+  suite: 'sim',
+  protocol: 'exitcode',
+  env: test_env,
+  timeout: 120)
+
 # Compares the in-memory Redis with a real one, for a million commands or 20 seconds.
 diff_redis = executable('diff_redis',
   'diff_redis.c',

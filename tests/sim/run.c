@@ -165,6 +165,8 @@ void sim_run(const struct sim_plan *plan, struct fr_lua *lua, bool verbose,
     share_scripts(w, false);
     set_up(w, lua);
     sim_faults_start(w);
+    if (plan->drive != NULL)
+        plan->drive(w);
     sim_run_until(w, plan->run_ns);
     sim_faults_heal(w);
     settle(w);

@@ -104,6 +104,7 @@ struct sim_plan {
     int64_t min_hold_ppm;   /* an acquire has a minimum hold time */
     bool lockstep;          /* actors act at the same instants, so that requests form batches */
     int64_t crowd_wait_ms;  /* if not 0, a lock is overloaded, and most callers wait this long */
+    void (*drive)(struct sim_world *w); /* optional: runs a workload of its own first */
     int n_faults;
     struct sim_fault fault[SIM_FAULTS_MAX];
     uint32_t mask; /* faults disabled by the shrinker */

@@ -298,6 +298,11 @@ static int redis_query(struct pawli_store *base, struct pawli_query *query)
     return 0;
 }
 
+static bool redis_has_shards(struct pawli_store *base)
+{
+    return pawli_redis_store_of(base)->topology->config->is_cluster;
+}
+
 const struct pawli_backend pawli_redis_backend = {
     .name = "redis",
     .open = redis_open,
@@ -306,6 +311,7 @@ const struct pawli_backend pawli_redis_backend = {
     .is_idle = redis_is_idle,
     .status = redis_status,
     .outage = redis_outage,
+    .has_shards = redis_has_shards,
     .stats = redis_stats,
     .close = redis_close,
     .acquire = pawli_redis_acquire,
