@@ -11,8 +11,8 @@ internal static partial class JobLog
     [LoggerMessage(41, LogLevel.Information, "Job {LockName} has finished its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
     public static partial void JobFinished(this ILogger logger, string lockName, DateTimeOffset dueTime);
 
-    [LoggerMessage(42, LogLevel.Debug, "Job {LockName}: another instance has the run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
-    public static partial void JobClaimedElsewhere(this ILogger logger, string lockName, DateTimeOffset dueTime);
+    [LoggerMessage(EventId = 42, Message = "Job {LockName}: another instance has the run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
+    public static partial void JobClaimedElsewhere(this ILogger logger, LogLevel level, string lockName, DateTimeOffset dueTime);
 
     [LoggerMessage(43, LogLevel.Warning, "Job {LockName} is delayed in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}: {Reason}")]
     public static partial void JobDelayed(this ILogger logger, string lockName, DateTimeOffset dueTime, string reason);
@@ -22,4 +22,7 @@ internal static partial class JobLog
 
     [LoggerMessage(45, LogLevel.Error, "Job {LockName} failed in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}, which is not repeated")]
     public static partial void JobFailed(this ILogger logger, Exception error, string lockName, DateTimeOffset dueTime);
+
+    [LoggerMessage(46, LogLevel.Information, "Job {LockName} starts its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
+    public static partial void JobStarting(this ILogger logger, string lockName, DateTimeOffset dueTime);
 }

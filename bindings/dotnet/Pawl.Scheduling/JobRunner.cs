@@ -19,7 +19,7 @@ internal sealed class JobRunner(IServiceProvider root, Schedule schedule) : Back
     private readonly TimeProvider time = root.GetService<TimeProvider>() ?? TimeProvider.System;
     private readonly ILockProvider locks = schedule.Options.Provider is { } key
         ? root.GetRequiredKeyedService<ILockProvider>(key)
-        : root.GetRequiredService<ILockProvider>();
+        : root.GetService<ILockProvider>() ?? throw new InvalidOperationException("AddScheduledJob needs AddPawl.");
     private Occurrence upcoming = null!; // set at the start
 
     public override Task StartAsync(CancellationToken cancellationToken)
@@ -33,6 +33,10 @@ internal sealed class JobRunner(IServiceProvider root, Schedule schedule) : Back
 
     protected override async Task ExecuteAsync(CancellationToken stoppingToken)
     {
+        // The host stops this service only after the web server has drained. Until then, it must not claim runs that it cannot finish.
+        using var shutdown = CancellationTokenSource.CreateLinkedTokenSource(
+            stoppingToken, root.GetService<IHostApplicationLifetime>()?.ApplicationStopping ?? default);
+        stoppingToken = shutdown.Token;
         List<Task> attempts = [];
         using var abort = new CancellationTokenSource();
         while (!stoppingToken.IsCancellationRequested)
@@ -55,7 +59,7 @@ internal sealed class JobRunner(IServiceProvider root, Schedule schedule) : Back
             {
                 upcoming = schedule.After(occurrence.Due);
                 attempts.RemoveAll(attempt => attempt.IsCompleted);
-                attempts.Add(Task.Run(() => AttemptAsync(occurrence, abort.Token), CancellationToken.None));
+                attempts.Add(Task.Run(() => AttemptAsync(occurrence, stoppingToken, abort.Token), CancellationToken.None));
             }
         }
         abort.CancelAfter(ShutdownGrace);
@@ -63,21 +67,26 @@ internal sealed class JobRunner(IServiceProvider root, Schedule schedule) : Back
     }
 
     /// <summary>Retries the store, as in an outage or a recovery period, but never the work.</summary>
-    private async Task AttemptAsync(Occurrence occurrence, CancellationToken abort)
+    private async Task AttemptAsync(Occurrence occurrence, CancellationToken stopping, CancellationToken abort)
     {
-        var (claimed, started) = (false, false);
+        ILockHandle? claim = null;
+        var started = false;
         for (var failures = 0; ; failures++)
         {
             try
             {
-                claimed = claimed || await ClaimAsync(occurrence, abort);
-                if (!claimed)
-                    logger.JobClaimedElsewhere(schedule.Name, occurrence.Due);
+                if (claim is { LostToken.IsCancellationRequested: true }) // another instance may have claimed since
+                    await ReleaseClaimAsync();
+                claim ??= await locks.TryAcquireAsync(occurrence.Claim, ClaimTimeout, stopping);
+                if (claim is null) // after a failure, the holder can also be a grant whose reply was lost
+                    logger.JobClaimedElsewhere(failures == 0 ? LogLevel.Debug : LogLevel.Warning, schedule.Name, occurrence.Due);
+                else if (time.GetUtcNow() >= occurrence.ClaimDeadline)
+                    logger.JobMissed(schedule.Name, occurrence.Due, "the store granted it so late that another instance may have run it");
                 else if (await locks.TryRunAsync(occurrence.Run, RunAsync, cancellationToken: abort))
                     logger.JobFinished(schedule.Name, occurrence.Due);
                 else
                     logger.JobMissed(schedule.Name, occurrence.Due, "the previous run still holds the lock");
-                return;
+                break;
             }
             catch (LockStoreException error) when (!started && !occurrence.IsOverdue(time.GetUtcNow() + RetryDelay))
             {
@@ -90,26 +99,25 @@ internal sealed class JobRunner(IServiceProvider root, Schedule schedule) : Back
                 if (started)
                     logger.JobFailed(error, schedule.Name, occurrence.Due);
                 else
-                    logger.JobMissed(schedule.Name, occurrence.Due, abort.IsCancellationRequested ? "this instance is stopping" : error.Message);
-                return;
+                    logger.JobMissed(schedule.Name, occurrence.Due, stopping.IsCancellationRequested ? "this instance is stopping" : error.Message);
+                break;
             }
         }
+        await ReleaseClaimAsync();
+
+        ValueTask ReleaseClaimAsync() => Interlocked.Exchange(ref claim, null)?.DisposeAsync() ?? default;
 
         async Task RunAsync(ILockHandle handle, CancellationToken stop)
         {
+            // The release starts the minimum hold. It comes before the work, so that a crash cannot cause a repeat.
+            await claim!.DisposeAsync();
+            if (claim.LostToken.IsCancellationRequested)
+                throw new LockStoreException($"Lock '{occurrence.Claim}' was lost before the run began.");
             started = true;
+            logger.JobStarting(schedule.Name, occurrence.Due);
             await using var scope = root.CreateAsyncScope();
             var job = (IScheduledJob)scope.ServiceProvider.GetRequiredService(schedule.JobType);
             await job.RunAsync(new(occurrence.Due, handle), stop);
         }
-    }
-
-    /// <summary>The release starts the minimum hold. It comes before the work, so that a crash cannot cause a repeat.</summary>
-    private async Task<bool> ClaimAsync(Occurrence occurrence, CancellationToken abort)
-    {
-        await using var claim = await locks.TryAcquireAsync(occurrence.Claim, ClaimTimeout, abort);
-        if (claim is not null && time.GetUtcNow() >= occurrence.ClaimDeadline)
-            throw new TimeoutException("the store granted it so late that another instance may have run it");
-        return claim is not null;
     }
 }

@@ -42,8 +42,8 @@ internal sealed class Schedule
         }
         catch (FormatException error)
         {
-            throw new ArgumentException($"The schedule '{cron}' of job '{name}' is invalid. Write five fields, such as"
-                + $" '0 2 * * *', or six that begin with the second. {error.Message}", nameof(cron), error);
+            throw new ArgumentException($"The schedule '{cron}' of job '{name}' is invalid. {error.Message} A schedule has"
+                + " five fields, such as '0 2 * * *', or six that begin with the second. It has no year.", nameof(cron), error);
         }
     }
 
@@ -58,9 +58,10 @@ internal sealed class Schedule
         var claim = new LockRequest($"{Name}:{due.UtcDateTime:s}Z")
         {
             MinHold = Options.MinHold ?? Clamp(2 * (next - due), Minute, Hour),
+            MaxHold = Timeout.InfiniteTimeSpan, // the retries end at the claim's deadline
             Reentrant = false,
         };
-        return new(due, next, claim, new(Name) { MaxHold = Options.MaxHold ?? Clamp(0.9 * (next - due), Hour, LongestHold) });
+        return new(due, next, claim, new(Name) { MaxHold = Options.MaxHold ?? Clamp(2 * (next - due), Hour, LongestHold) });
     }
 
     private DateTimeOffset DueAfter(DateTimeOffset time) =>

@@ -15,6 +15,7 @@ public static class LeaderServiceExtensions
     /// </remarks>
     /// <typeparam name="TService">
     /// Usually a <see cref="BackgroundService"/>. For the fencing token, its constructor can take an <see cref="ILockHandle"/>.
+    /// The <c>StopAsync</c> of any other service must wait for its work, such as a running timer callback.
     /// </typeparam>
     /// <param name="services">The application's services, with <c>AddPawl</c>.</param>
     /// <param name="name">The lock name.</param>
@@ -40,7 +41,9 @@ public static class LeaderServiceExtensions
                 throw new InvalidOperationException(
                     $"{typeof(TService).Name} would also run without lock '{name}'. Remove its AddHostedService.");
             }
-            var locks = provider is null ? root.GetRequiredService<ILockProvider>() : root.GetRequiredKeyedService<ILockProvider>(provider);
+            var locks = provider is null
+                ? root.GetService<ILockProvider>() ?? throw new InvalidOperationException("AddLeaderService needs AddPawl.")
+                : root.GetRequiredKeyedService<ILockProvider>(provider);
             return new LeaderElection(root, locks, request, typeof(TService));
         });
     }

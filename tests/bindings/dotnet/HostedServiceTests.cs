@@ -63,6 +63,15 @@ public sealed class HostedServiceTests
     }
 
     [Fact]
+    public async Task AnInstanceThatIsDrainingStopsCompeting()
+    {
+        await using var app = await StartAsync(services => services.AddScheduledJob<Worker>("job", EverySecond).AddLeaderService<Worker>("k"));
+        var runners = app.Host.Services.GetServices<IHostedService>().OfType<BackgroundService>().ToList();
+        app.Host.Lifetime.StopApplication();
+        await Eventually(() => runners.Count(runner => runner.ExecuteTask!.IsCompletedSuccessfully) == 2);
+    }
+
+    [Fact]
     public async Task ARunThatAnOutageOutlastsIsLoggedAsMissed()
     {
         await using var app = await StartAsync(services => services.AddScheduledJob<Worker>("k", EverySecond), url: "redis://127.0.0.1:1");

@@ -53,7 +53,7 @@ internal static partial class Log
     [LoggerMessage(11, LogLevel.Information, "Starting {Service}: this instance has lock {LockName} with token {FencingToken}")]
     public static partial void LeaderStarting(this ILogger logger, string service, string lockName, long fencingToken);
 
-    [LoggerMessage(12, LogLevel.Information, "{Service} has finished. This instance keeps lock {LockName}, so that no other repeats it")]
+    [LoggerMessage(12, LogLevel.Information, "{Service} has finished. It runs again only when lock {LockName} gets a new holder")]
     public static partial void LeaderFinished(this ILogger logger, string service, string lockName);
 
     [LoggerMessage(13, LogLevel.Error, "{Service} or its lock {LockName} failed, so this instance is not the leader")]

@@ -20,6 +20,10 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
     {
         // Before .NET 10, a service that blocks would otherwise delay the start of the host.
         await Task.CompletedTask.ConfigureAwait(ConfigureAwaitOptions.ForceYielding);
+        // The host stops this service only after the web server has drained. Until then, it must not begin another term.
+        using var shutdown = CancellationTokenSource.CreateLinkedTokenSource(
+            stoppingToken, root.GetService<IHostApplicationLifetime>()?.ApplicationStopping ?? default);
+        stoppingToken = shutdown.Token;
         var delay = FirstDelay;
         while (!stoppingToken.IsCancellationRequested)
         {
