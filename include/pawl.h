@@ -15,7 +15,7 @@
  *     &(struct pawl_lock_options){ PAWL_SIZE, .lease_ms = 10000 }
  *
  * Time. Durations are milliseconds and their names end in _ms. A request without a timeout of its
- * own takes at most connect_timeout_ms + command_timeout_ms.
+ * own takes at most as long as a try (docs/urls.md), once a new client has connected.
  *
  * Text. Lock names are compared as bytes, and the bindings use UTF-8. On Windows, pass all text in
  * UTF-8, not in the ANSI code page.
@@ -305,10 +305,11 @@ struct pawl_client_options {
     int64_t connect_timeout_ms;
     /* A connection that does not reply in this time is replaced. It also limits the delay before a
      * reconnect or a renewal is retried. 50 to 60000. Keep it below a third of the shortest lease,
-     * so that there is time for that retry. The default is 4500, and does so by itself, down to
-     * 1000. */
+     * so that there is time for that retry. The default is 4500. While the client holds only leases
+     * below 9000, it is half of the longest, but at least 1000. */
     int64_t command_timeout_ms;
-    /* How long a release waits for confirmation. Up to 60000, or PAWL_NO_WAIT. Default 4500. */
+    /* How long a release waits for confirmation. Up to 60000, or PAWL_NO_WAIT. Default 4500, or
+     * command_timeout_ms if that is longer. */
     int64_t release_timeout_ms;
 
     /* Defaults for the lock options of the same names. Ranges: struct pawl_lock_options. */

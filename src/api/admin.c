@@ -13,6 +13,7 @@
 #include "backend/backend.h"
 #include "core/lock_name.h"
 #include "core/result.h"
+#include "engine/client.h"
 #include "engine/context.h"
 #include "engine/operation.h"
 #include "platform/libc.h"
@@ -88,9 +89,8 @@ static int check_arguments(struct pawl_client *client, unsigned flags, unsigned 
 /* The reference keeps the client's options valid if another thread closes it. */
 static struct pawli_admin admin_begin(struct pawl_client *client)
 {
-    return (struct pawli_admin){ .client = pawli_client_ref(client),
-                                 .options = &client->opts,
-                                 .run = run_job };
+    pawli_client_await_start(pawli_client_ref(client));
+    return (struct pawli_admin){ .client = client, .options = &client->opts, .run = run_job };
 }
 
 static int admin_end(struct pawli_admin *admin, int rc)

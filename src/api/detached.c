@@ -9,6 +9,7 @@
 #include "core/detached_text.h"
 #include "core/lock_name.h"
 #include "core/result.h"
+#include "engine/client.h"
 #include "engine/context.h"
 #include "engine/operation.h"
 #include "util/list.h"
@@ -95,5 +96,6 @@ int pawl_release_detached(struct pawl_client *client, const char *name, const ch
     release->hold.owner = pawl_owner_text(release->owner);
     release->hold.min_hold_ms = detached.min_hold_ms;
     memcpy(release->hold.id, detached.hold_id, sizeof release->hold.id);
+    pawli_client_await_start(client);
     return pawli_operation_run(&release->op, pawli_client_request_deadline_ns(client));
 }

@@ -7,6 +7,7 @@
 #include "backend/backend.h"
 #include "core/lock_name.h"
 #include "core/result.h"
+#include "engine/client.h"
 #include "engine/context.h"
 #include "engine/operation.h"
 #include "util/list.h"
@@ -77,6 +78,7 @@ int pawl_inspect(struct pawl_client *client, const char *name, struct pawl_lock_
     rc = query_new(client, PAWLI_QUERY_INSPECT, name, &op);
     if (rc < 0)
         return rc;
+    pawli_client_await_start(client);
     rc = pawli_operation_run(pawli_operation_ref(op), pawli_client_request_deadline_ns(client));
     if (rc == 0)
         *ret_info = take_info(op);
@@ -121,5 +123,6 @@ int pawl_force_release(struct pawl_client *client, const char *name, uint64_t to
         return rc;
     query_of(op)->token = token;
     query_of(op)->flags = flags;
+    pawli_client_await_start(client);
     return pawli_operation_run(op, pawli_client_request_deadline_ns(client));
 }

@@ -54,7 +54,8 @@ struct pawli_store_env {
     struct pawli_freeze *freeze;
     int64_t search_ms; /* how long a try looks for a usable server */
 
-    /* The store became usable (0) or unusable (an error). With 0, failed renewals are retried. */
+    /* The store became usable (0), or a connection or an attempt at one has failed. With 0, failed
+     * renewals are retried. */
     void (*state)(void *arg, int result, const char *detail);
     /* Renews all leases at once, after a failover or a step of the store's clock. If they may have
      * ended early, `doubt` is a static text with the reason, and they report PAWL_EUNCONFIRMED
@@ -185,6 +186,7 @@ struct pawli_outage {
 struct pawli_store_stats {
     uint64_t connects;
     uint64_t commands;
+    int64_t round_trip_ns; /* of the last request, if a try takes several; otherwise 0 */
 };
 
 struct pawli_backend {

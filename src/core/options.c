@@ -105,7 +105,7 @@ static int read_connection_times(struct pawl_client_options *opts)
           REPLY_TIMEOUT_MS,
           &opts->command_timeout_ms },
         { { "release_timeout", 1, MINUTE_MS, false, true },
-          REPLY_TIMEOUT_MS,
+          clamp(opts->command_timeout_ms, REPLY_TIMEOUT_MS, MINUTE_MS),
           &opts->release_timeout_ms },
     };
     int rc = 0;

@@ -18,7 +18,7 @@ static inline bool pawli_is_error(int result)
 
 #define PAWLI_DETAIL_LEN 256
 /* The detail of a reply timeout, on every store. */
-#define PAWLI_NO_REPLY "no reply within command_timeout: the server is slow or unreachable"
+#define PAWLI_NO_REPLY "no reply: the server is slow or unreachable (see command_timeout)"
 
 void pawli_set_detail(const char *format, ...) __attribute__((format(printf, 1, 2)));
 

@@ -21,6 +21,7 @@
 #include "engine/operation.h"
 #include "net/guard.h"
 #include "net/loop.h"
+#include "platform/libc.h"
 #include "platform/platform.h"
 #include "runtime/callback_thread.h"
 #include "runtime/loop_runner.h"
@@ -28,12 +29,15 @@
 #include "util/list.h"
 #include "util/timers.h"
 
+#define LOGIN_ROUND_TRIPS_MAX 10 /* PostgreSQL with TLS and a password */
+
 /* ---- Waiting until the store is usable ---- */
 
 struct ready_call {
     struct pawli_operation op;
     struct pawli_list link;
     struct pawli_timer timer;
+    bool is_for_start; /* see pawli_client_await_start() */
 };
 
 static bool ends_ready_wait(int result)
@@ -63,7 +67,8 @@ static void check_ready(struct pawli_timer *timer)
     const char *detail;
     int result = client->backend->status(client->store, &detail);
 
-    if (!ends_ready_wait(result) && pawli_boot_ns() < ready->op.deadline_ns)
+    if (!ends_ready_wait(result) && pawli_boot_ns() < ready->op.deadline_ns &&
+        (!ready->is_for_start || result == PAWLI_CONNECTING || client->may_be_slow))
         pawli_loop_timer_set(client->loop, timer, ready->op.deadline_ns);
     else if (result == PAWLI_CONNECTING)
         end_ready_call(ready, PAWL_ECONNECT, "the first connection attempt is still in progress");
@@ -80,15 +85,46 @@ static int start_ready_call(struct pawli_operation *op)
     return 0;
 }
 
-int pawli_client_wait_ready(struct pawl_client *client, int64_t wait_ms)
+static int run_ready_call(struct pawl_client *client, int64_t wait_ms, bool is_for_start)
 {
     struct ready_call *ready = pawli_operation_new(client, sizeof *ready, start_ready_call, NULL);
 
     if (ready == NULL)
         return PAWL_ENOMEM;
     ready->timer.fire = check_ready;
+    ready->is_for_start = is_for_start;
     ready->op.timeout_result = PAWL_ECONNECT;
     return pawli_operation_run(&ready->op, pawli_after_ns(wait_ms));
+}
+
+int pawli_client_wait_ready(struct pawl_client *client, int64_t wait_ms)
+{
+    return run_ready_call(client, wait_ms, false);
+}
+
+void pawli_client_await_start(struct pawl_client *client)
+{
+    const struct pawl_client_options *opts = &client->opts;
+    int64_t wait_ms = opts->connect_timeout_ms + LOGIN_ROUND_TRIPS_MAX * opts->command_timeout_ms;
+
+    if (client->stats.connects == 0)
+        (void)run_ready_call(client, wait_ms, true);
+}
+
+/* A refusal comes at once. A late first error is a timeout, so the store may only be slow until the
+ * next attempt, which waits for a command timeout, has failed too. */
+static void record_start_error(struct pawl_client *client)
+{
+    const struct pawl_client_options *opts = &client->opts;
+
+    if (client->first_error_ns == 0)
+        client->first_error_ns = pawli_boot_ns();
+    client->may_be_slow =
+        client->first_error_ns - client->opened_ns >=
+            opts->connect_timeout_ms / 2 * PAWLI_NS_PER_MS &&
+        pawli_boot_ns() - client->first_error_ns < opts->command_timeout_ms / 2 * PAWLI_NS_PER_MS;
+    FOR_EACH (struct ready_call, ready, &client->ready_calls, link)
+        pawli_loop_timer_set(client->loop, &ready->timer, 0);
 }
 
 /* ---- Events of the store and the loop ---- */
@@ -99,6 +135,10 @@ static void copy_store_stats(struct pawl_client *client)
 
     atomic_store_explicit(&client->stats.connects, stats.connects, memory_order_relaxed);
     atomic_store_explicit(&client->stats.commands, stats.commands, memory_order_relaxed);
+    atomic_store_explicit(
+        &client->round_trip_ms,
+        MIN(stats.round_trip_ns / PAWLI_NS_PER_MS, client->opts.command_timeout_ms),
+        memory_order_relaxed);
 }
 
 static void on_store_state(void *arg, int result, const char *detail)
@@ -114,6 +154,8 @@ static void on_store_state(void *arg, int result, const char *detail)
         pawli_log(&client->logger, PAWL_LOG_DEBUG, PAWL_LOG_KIND_STORE, "store not usable: %s (%s)",
                   pawl_strerror(result), detail == NULL ? "" : detail);
     }
+    if (result != 0 && client->stats.connects == 0)
+        record_start_error(client);
     if (ends_ready_wait(result))
         end_ready_calls(client, result, detail);
 }
@@ -199,6 +241,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
     (void)snprintf(client->fixed_holder_info, sizeof client->fixed_holder_info,
                    "%s " PAWLI_FIXED_LEASE, client->holder_info);
     client->store_opts = client->opts;
+    client->opened_ns = pawli_boot_ns();
     client->env = (struct pawli_store_env){ .loop = client->loop,
                                             .options = &client->store_opts,
                                             .credentials = &client->credentials,
@@ -230,7 +273,6 @@ static void close_store(struct pawl_client *client)
 {
     pawli_handles_abandon(client);
     pawli_leases_drop(client);
-    pawli_loop_timer_clear(client->loop, &client->timeout_reset);
     client->stopped = true;
     pawli_loop_on_flush(client->loop, NULL, NULL);
     client->backend->close(client->store);

@@ -20,5 +20,9 @@ int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *ur
 void pawli_client_stop(struct pawl_client *client, bool detach);
 /* Implements pawl_client_ready(). */
 int pawli_client_wait_ready(struct pawl_client *client, int64_t wait_ms);
+/* Waits while a new client is connecting. A request that is not retried calls this first: on a slow
+ * store, the login alone would use up its time. If connecting fails, that request gets the error.
+ */
+void pawli_client_await_start(struct pawl_client *client);
 
 #endif

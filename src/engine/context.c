@@ -16,11 +16,13 @@
 #include "runtime/loop_runner.h"
 #include "util/list.h"
 #include "util/map.h"
-#include "util/timers.h"
 
 /* Time to find another server after a connection attempt has timed out. */
 #define NEXT_ATTEMPT_MS 2000
-#define FITTED_TIMEOUT_MIN_MS 1000
+/* In the ordered recipe a try takes several requests. A caller cannot give it more time, so on a
+ * slow store it would never succeed without these. */
+#define FURTHER_ROUND_TRIPS 3
+#define SLOW_ROUND_TRIP_MS 1000
 #define LATE_TURN_MS 1000 /* how late a timer may fire on a busy machine */
 
 /* Replaces a string by a copy. Returns false, and leaves NULL, if there is no memory. */
@@ -150,33 +152,16 @@ int64_t pawli_client_search_ms(const struct pawl_client *client)
 
 int64_t pawli_client_request_ms(const struct pawl_client *client)
 {
+    int64_t round_trip_ms = atomic_load_explicit(&client->round_trip_ms, memory_order_relaxed);
+
     return pawli_client_search_ms(client) +
-           MAX(client->opts.command_timeout_ms, client->reply_timeout_ms);
+           MAX(client->opts.command_timeout_ms, client->reply_timeout_ms) +
+           (round_trip_ms >= SLOW_ROUND_TRIP_MS ? FURTHER_ROUND_TRIPS * round_trip_ms : 0);
 }
 
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client)
 {
     return pawli_after_ns(pawli_client_request_ms(client));
-}
-
-static void reset_timeout(struct pawli_timer *timer)
-{
-    struct pawl_client *client = PAWLI_CONTAINER(timer, struct pawl_client, timeout_reset);
-
-    client->store_opts.command_timeout_ms = client->opts.command_timeout_ms;
-}
-
-void pawli_client_fit_timeout(struct pawl_client *client, int64_t lease_ms, int64_t round_trip_ns,
-                              int64_t until_ns)
-{
-    int64_t needed_ms = MAX(FITTED_TIMEOUT_MIN_MS, 2 * round_trip_ns / PAWLI_NS_PER_MS);
-    int64_t timeout_ms = MAX(lease_ms / 3, needed_ms);
-
-    if (!client->has_default_timeout || timeout_ms > client->store_opts.command_timeout_ms)
-        return;
-    client->store_opts.command_timeout_ms = timeout_ms;
-    client->timeout_reset.fire = reset_timeout;
-    pawli_loop_timer_set(client->loop, &client->timeout_reset, until_ns);
 }
 
 int64_t pawli_client_record_turn(struct pawl_client *client)

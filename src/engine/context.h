@@ -21,7 +21,6 @@
 #include "runtime/stats.h"
 #include "util/list.h"
 #include "util/map.h"
-#include "util/timers.h"
 
 /* One public call in progress: see engine/operation.h. */
 struct pawli_operation {
@@ -84,6 +83,7 @@ struct pawl_client {
     int64_t max_lease_ms;
 
     atomic_bool warned_lease_cap;
+    _Atomic int64_t round_trip_ms; /* see struct pawli_store_stats */
     struct pawli_store_env env;
     struct pawli_loop *loop;
     struct pawli_runner runner;
@@ -99,8 +99,10 @@ struct pawl_client {
 
     /* Loop only. */
     struct pawli_store *store;
-    struct pawl_client_options store_opts; /* these two: see pawli_client_fit_timeout() */
-    struct pawli_timer timeout_reset;
+    struct pawl_client_options store_opts; /* see fit_timeout() in lease.c */
+    int64_t opened_ns;                     /* these three: see record_start_error() in client.c */
+    int64_t first_error_ns;
+    bool may_be_slow;
     bool draining; /* close_op waits for active_parts to become empty */
     bool stopped;  /* the store is closed and must not be called */
     struct pawli_credentials credentials;
@@ -134,11 +136,6 @@ int64_t pawli_client_search_ms(const struct pawl_client *client);
 int64_t pawli_client_request_ms(const struct pawl_client *client);
 /* The deadline of such a request that starts now. */
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client);
-/* If a connection dies silently, a short lease would end before the default command timeout
- * replaces it. So this shortens the store's timeout until @until_ns, unless its replies are known
- * to need the time. Loop only. */
-void pawli_client_fit_timeout(struct pawl_client *client, int64_t lease_ms, int64_t round_trip_ns,
-                              int64_t until_ns);
 
 /* Records that the loop is running. Returns since when no timer has been so late that the process
  * must have been paused. */

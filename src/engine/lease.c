@@ -35,6 +35,7 @@
 #define COSTLY_RENEWAL_GRID_DIVISOR 30
 /* The store learns of nested parts only if they last this long, so a short one costs no request. */
 #define COUNT_DELAY_MS 50
+#define FITTED_TIMEOUT_MIN_MS 1000
 #define DURATION_TEXT_LEN 24
 #define FROZEN "this machine was frozen, or its clock has jumped"
 
@@ -114,6 +115,8 @@ static void lease_end(struct pawli_lease *lease)
     pawli_loop_timer_clear(client->loop, &lease->timer);
     pawli_loop_timer_clear(client->loop, &lease->count_timer);
     client->stats.held--;
+    if (pawli_list_empty(&client->leases))
+        client->store_opts.command_timeout_ms = client->opts.command_timeout_ms;
     if (lease->was_used)
         pawli_hist_add(&client->stats.hold_ms, pawli_boot_ns() - lease->granted_ns);
 }
@@ -269,6 +272,21 @@ static int64_t align_renewal_ns(const struct pawli_lease *lease, int64_t wake_ns
     return aligned_ns < fsm->valid_until_ns && aligned_ns < fsm->max_end_ns ? aligned_ns : wake_ns;
 }
 
+/* If a connection dies silently, a short lease would end before the default command timeout
+ * replaces it. Replies that take half of a lease cannot keep it anyway, so that is the timeout. The
+ * longest lease decides, because on a slow store a needless reconnect could lose it. */
+static void fit_timeout(const struct pawli_lease *lease)
+{
+    struct pawl_client *client = lease->client;
+    bool is_alone = client->leases.next == client->leases.prev;
+    int64_t least_ms = is_alone ? FITTED_TIMEOUT_MIN_MS : client->store_opts.command_timeout_ms;
+    int64_t needed_ms = MAX(lease->fsm.lease_ms / 2, 2 * lease->round_trip_ns / PAWLI_NS_PER_MS);
+
+    if (client->has_default_timeout)
+        client->store_opts.command_timeout_ms =
+            MIN(MAX(least_ms, needed_ms), client->opts.command_timeout_ms);
+}
+
 static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event event)
 {
     struct pawl_client *client = lease->client;
@@ -287,8 +305,7 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         lost = record_loss(lease, effects.result);
     publish_state(lease);
     if (lease->fsm.state == PAWLI_LEASE_HELD && lease->fsm.renew_on)
-        pawli_client_fit_timeout(client, lease->fsm.lease_ms, lease->round_trip_ns,
-                                 lease->fsm.valid_until_ns);
+        fit_timeout(lease);
     if (effects.renew)
         pawli_list_append(&client->renewals_due, &lease->due_link);
     if (effects.notify_at_risk)

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "core/result.h"
 #include "net/endpoint.h"
 #include "net/loop.h"
 #include "net/resolver.h"
@@ -269,8 +270,9 @@ static void on_timeout(struct pawli_timer *timer)
     bool in_tls = dialer->state == PAWLI_DIAL_TLS;
     char reason[160];
 
-    (void)snprintf(reason, sizeof reason, "%s: no reply within connect_timeout%s",
-                   steps[dialer->state], in_tls ? dialer->tls_hint : "");
+    (void)snprintf(reason, sizeof reason, "%s: %s%s", steps[dialer->state],
+                   in_tls ? PAWLI_NO_REPLY : "no reply within connect_timeout",
+                   in_tls ? dialer->tls_hint : "");
     if (dialer->state == PAWLI_DIAL_RESOLVING)
         lookup_failed(dialer, PAWL_ERESOLVE, reason);
     else

@@ -125,6 +125,7 @@ def test_server_that_is_slower_than_the_connect_timeout_is_reached(server, actor
     with behind_proxies(server, SlowProxy) as (url, _):
         client = actor(url, "ready_ms=0", "connect_timeout_ms=100")
         assert client.acquire("a", key="slow") == "PAWL_OK"
+        pawl(add_query(url, "connect_timeout=100ms"), "show", "slow", code=0)
         assert client.release("a") == "PAWL_OK"
 
 

@@ -557,7 +557,7 @@ static void handshake_failures_are_explained(void **state)
     } cases[] = {
         { "HTTP/1.1 400 Bad Request\r\n\r\n", PAWL_EPROTOCOL, "HTTP/1.1 400", NULL },
         { "\x15\x03\x01", PAWL_EPROTOCOL, "rediss://", NULL },
-        { "", PAWL_ECONNECT, "is slow or hangs (if the port expects TLS", NULL },
+        { "", PAWL_ECONNECT, "command_timeout) (if the port expects TLS", NULL },
         { NULL, PAWL_ECONNECT, "behind it is down", NULL },
         { NULL, PAWL_ECONNECT, "rediss://", NULL },
         { "-ERR max number of clients reached\r\n", PAWL_ESERVER, "max number", NULL },

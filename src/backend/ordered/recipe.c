@@ -177,6 +177,7 @@ struct contender {
     struct pawli_ordered_request request;
     struct attempt attempt;
     int error; /* of the last request */
+    int64_t error_ns;
     char *detail;
     int64_t retry_ns;
     struct pawli_backoff backoff;
@@ -322,7 +323,7 @@ static void time_out(struct contender *c, struct hold *h)
     struct pawli_wait_status status = { .saw_busy = h->waited,
                                         .error = c->error,
                                         .pending_since_ns = PAWLI_NEVER,
-                                        .round_trip_ns = c->store->round_trip_ns };
+                                        .round_trip_ns = c->store->stats.round_trip_ns };
     const char *detail = c->error != 0 ? c->detail : c->store->no_reply_detail;
 
     if (has_request(c))
@@ -339,8 +340,10 @@ static void time_out(struct contender *c, struct hold *h)
 
 static int64_t timeout_ns(const struct contender *c, const struct hold *h)
 {
+    bool searches = pawli_wait_found_no_server(c->error) && c->error_ns < h->base.search_until_ns;
+
     return pawli_wait_deadline_ns(h->base.deadline_ns, h->base.attempt_until_ns, h->waited,
-                                  c->error, pawli_wait_found_no_server(c->error), h->maybe_written);
+                                  c->error, searches, h->maybe_written);
 }
 
 static void report_busy(struct hold *h)
@@ -701,7 +704,8 @@ static void apply_error(struct contender *c, int error, const char *detail)
 
     free(c->detail);
     c->detail = detail != NULL ? strdup(detail) : NULL;
-    c->retry_ns = pawli_boot_ns() + pawli_backoff_next_ns(&c->backoff);
+    c->error_ns = pawli_boot_ns();
+    c->retry_ns = c->error_ns + pawli_backoff_next_ns(&c->backoff);
     while ((renewal = PAWLI_LIST_POP(&c->renewals, struct pawli_renewal, link)) != NULL)
         renewal->done(renewal, error, 0, 0, detail);
     FOR_EACH_HOLD (h, c) {
@@ -753,7 +757,7 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
     /* A server that is cut off from its majority can still serve a list that may lag. */
     if (result == 0 && (c->request.op != PAWLI_ORDERED_LIST || !c->request.may_lag)) {
         c->store->replied_ns = pawli_boot_ns();
-        c->store->round_trip_ns = c->store->replied_ns - attempt->sent_ns;
+        c->store->stats.round_trip_ns = c->store->replied_ns - attempt->sent_ns;
     }
     if (result == 0 && attempt->purpose != EVICT)
         result = apply_success(c);

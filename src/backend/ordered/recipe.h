@@ -194,8 +194,7 @@ struct pawli_ordered_store {
     size_t reserved_bytes;                   /* by all contenders */
     struct pawli_list backlog, late_backlog; /* contenders that wait for admission */
     struct pawli_timer admission_timer;
-    int64_t replied_ns;    /* when a contender's request last succeeded */
-    int64_t round_trip_ns; /* of that request */
+    int64_t replied_ns; /* when a contender's request last succeeded */
     /* Since when requests get no reply, or the transport reports an error. Otherwise 0. */
     int64_t silent_since_ns;
     bool closing;

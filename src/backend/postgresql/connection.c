@@ -209,13 +209,14 @@ static void become_usable(struct pawli_pg_connection *c)
     c->events->state(c, 0, "");
 }
 
+/* A younger commit may only be waiting for a slow standby, and its client still expects it. */
 static void cancel_stuck_writes(struct pawli_pg_connection *c)
 {
     char age[32];
     const char *params[] = { age };
 
     (void)snprintf(age, sizeof age, "%s ms",
-                   PAWLI_DECIMAL(c->env->options->command_timeout_ms / 2));
+                   PAWLI_DECIMAL(c->env->options->command_timeout_ms * 9 / 10));
     send_query(c, PAWLI_PG_CANCELING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
                pawli_pg_cancel_sql, 1, params);
 }

@@ -224,7 +224,8 @@ static struct pawli_store_stats redis_stats(const struct pawli_store *base)
 {
     const struct pawli_conn_config *config = pawli_redis_store_of(base)->topology->config;
 
-    return (struct pawli_store_stats){ config->n_connects, config->n_commands };
+    return (struct pawli_store_stats){ .connects = config->n_connects,
+                                       .commands = config->n_commands };
 }
 
 static void redis_close(struct pawli_store *base)

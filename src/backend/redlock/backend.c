@@ -43,10 +43,10 @@ static void set_status(struct pawli_quorum *quorum, int status, const char *deta
     pawli_loop_timer_clear(quorum->loop, &quorum->startup_timer);
     quorum->status = status;
     (void)snprintf(quorum->detail, sizeof quorum->detail, "%s", detail);
-    if (!changed)
-        return;
-    quorum->env->state(quorum->env->arg, status, quorum->detail);
-    pawli_redlock_acquires_resume(quorum);
+    if (changed || status < 0)
+        quorum->env->state(quorum->env->arg, status, quorum->detail);
+    if (changed)
+        pawli_redlock_acquires_resume(quorum);
 }
 
 /* At startup, a majority waits briefly for the other nodes, so that they are checked too. */

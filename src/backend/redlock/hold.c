@@ -78,6 +78,7 @@ struct hold {
     const char *busy_detail; /* of the last vote that found the lock busy */
     uint64_t token_increment;
     int error; /* of the last attempt; 0 if it found the lock busy */
+    int64_t error_ns;
     char detail[PAWLI_REDIS_DETAIL];
 };
 
@@ -90,9 +91,10 @@ static struct hold *hold_of(struct pawli_hold *base)
 
 static int64_t timeout_ns(const struct hold *hold)
 {
-    return pawli_wait_deadline_ns(hold->base.deadline_ns, hold->base.attempt_until_ns,
-                                  hold->found_held, hold->error,
-                                  pawli_wait_found_no_server(hold->error), false);
+    return pawli_wait_deadline_ns(
+        hold->base.deadline_ns, hold->base.attempt_until_ns, hold->found_held, hold->error,
+        pawli_wait_found_no_server(hold->error) && hold->error_ns < hold->base.search_until_ns,
+        false);
 }
 
 /* Past its wait timeout, a waiter that goes on acts as a try. */
@@ -275,6 +277,7 @@ static void complete(struct hold *hold, int result, const struct pawli_grant *gr
 static void set_error(struct hold *hold, int error, const char *detail)
 {
     hold->error = error;
+    hold->error_ns = pawli_boot_ns();
     (void)snprintf(hold->detail, sizeof hold->detail, "%s", detail);
 }
 

@@ -708,15 +708,15 @@ def test_renewals_that_are_due_together_take_few_transactions(etcd, actor):
     assert not client.losses(300)
 
 
-def test_handoff_is_confirmed_without_waiting_for_a_batch(etcd, actor):
+def test_handoff_after_a_long_wait_renews_the_lease_first(etcd, actor):
     holder, waiter = actor(etcd.url), actor(etcd.url)
     holder.hold("k")
     waiter.acq("k", lease=LONG_MS)
     await_entries(etcd, 2)
-    time.sleep(1.1)  # A write of the last second would need no confirmation.
+    time.sleep(2.1)  # A more recent write would need no confirmation.
     holder.release("k")
     assert waiter.got("k").result == "PAWL_OK"
-    await_true(lambda: entries(etcd)[0]["version"] == 2, "the confirmation")
+    assert entries(etcd)[0]["version"] == 2
 
 
 @pytest.mark.parametrize("options", [[], ["--max-txn-ops=4"]], ids=["default", "small-limit"])

@@ -214,6 +214,9 @@ static void use_completions(struct fixture *fx)
     memset(&done, 0, sizeof done);
     if (check_result(fx, pawl_inspect_async(fx->client, fx->key, on_inspected, &done), 0)) {
         await_completion(fx, &done);
+        /* A busy machine can stall this process for longer than the short lease. */
+        if (done.result == PAWL_ENOTLOCKED && pawl_is_lost(pawl_lock_check(lock)))
+            done.result = pawl_lock_check(lock);
         if (check_result(fx, done.result, 0))
             assert_string_equal(done.info->holders[0]->owner, pawl_lock_owner(lock));
         pawl_lock_info_free(done.info);

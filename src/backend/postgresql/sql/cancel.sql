@@ -2,7 +2,7 @@
 -- but its old server process does not notice, and they would use up max_connections. So cancel
 -- pawl's writes that are stuck, also those of clients that have exited. This works behind a pooler,
 -- and a client that still waits for one of them repeats it. A server may refuse this query.
--- $1: half of the client's command timeout, as an interval.
+-- $1: most of the client's command timeout, as an interval.
 SELECT pg_catalog.pg_cancel_backend(pid) FROM pg_catalog.pg_stat_activity
 WHERE usename OPERATOR(pg_catalog.=) current_user
   AND datname OPERATOR(pg_catalog.=) pg_catalog.current_database()

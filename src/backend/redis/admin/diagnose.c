@@ -28,6 +28,7 @@
 
 #define NUMBER_MAX 1000000000000000 /* Keeps arithmetic on untrusted numbers from overflowing. */
 #define LATENCY_SAMPLES 20
+#define SAMPLING_MAX_US 1000000
 #define SLOW_US 100000
 #define RECENT_RESTART_S 600
 #define ELECTION_MS 2000
@@ -349,9 +350,9 @@ static void check_history(struct server *s)
 static void check_latency_and_clock(struct server *s)
 {
     const redisReply *time = NULL;
-    int64_t total_us = 0, max_us = 0, skew_ms;
+    int64_t total_us = 0, max_us = 0, n_samples = 0, skew_ms;
 
-    for (int i = 0; i < LATENCY_SAMPLES; i++) {
+    for (; n_samples < LATENCY_SAMPLES && total_us < SAMPLING_MAX_US; n_samples++) {
         int64_t elapsed_us, start_us = pawli_boot_ns() / PAWLI_NS_PER_US;
 
         time = SEND(s, "TIME");
@@ -368,9 +369,9 @@ static void check_latency_and_clock(struct server *s)
         (parse_number(time->element[1]->str) % 1000000 - pawli_real_ns() / PAWLI_NS_PER_US) / 1000;
     REPORT(s, max_us > SLOW_US ? WARN : OK, "latency",
            N_("use a lease of at least 100 times the latency"),
-           N_("round trip: %s us on average, %s us at most"),
-           PAWLI_DECIMAL(total_us / LATENCY_SAMPLES), PAWLI_DECIMAL(max_us));
-    REPORT(s, llabs(skew_ms) > PAWLI_MAX_CLOCK_SKEW_MS ? WARN : OK, "clock",
+           N_("round trip: %s us on average, %s us at most"), PAWLI_DECIMAL(total_us / n_samples),
+           PAWLI_DECIMAL(max_us));
+    REPORT(s, llabs(skew_ms) > PAWLI_MAX_CLOCK_SKEW_MS + max_us / 1000 ? WARN : OK, "clock",
            N_("run NTP in slew mode on both hosts: a forward step on the server ends leases early"),
            skew_ms < 0 ? N_("the server's clock is %s ms behind this host")
                        : N_("the server's clock is %s ms ahead of this host"),

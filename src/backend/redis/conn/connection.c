@@ -566,12 +566,8 @@ static void on_timer(struct pawli_timer *timer)
     if (!is_open(conn))
         pawli_conn_start(conn);
     else if (conn->state == PAWLI_CONN_HANDSHAKE)
-        fail_socket(
-            conn,
-            pawli_conn_error(
-                conn, PAWL_ECONNECT,
-                "connected, but no reply within connect_timeout: the server is slow or hangs%s",
-                tls_hint(conn)));
+        fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT,
+                                           "connected, but " PAWLI_NO_REPLY "%s", tls_hint(conn)));
     else if (conn->reply_deadline_ns > pawli_boot_ns())
         arm_deadline(conn);
     else

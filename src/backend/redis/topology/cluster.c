@@ -123,6 +123,7 @@ static struct pawli_node *use_shard(struct shard *shard)
 {
     if (!shard->started && can_route(shard->cluster) && !shard->cluster->closing) {
         shard->started = true;
+        pawli_node_conn(shard->node)->dialer.is_slow = shard->cluster->reader.is_slow;
         /* Unlike pawli_conn_start(), this runs no callback before it returns. */
         pawli_conn_retarget(pawli_node_conn(shard->node), endpoint_of(shard->node));
     }
@@ -616,7 +617,7 @@ static void on_slot_map(struct pawli_slot_reader *reader, int code)
     resume_deferred(self);
     finish_refreshes(self, self->map_error, code < 0 ? reader->detail : NULL);
     status = cluster_status(&self->base, &detail);
-    if (status != old_status || self->base.generation != old_generation)
+    if (status < 0 || status != old_status || self->base.generation != old_generation)
         self->events.state(self->events.arg, status, detail);
 }
 

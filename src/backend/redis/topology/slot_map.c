@@ -289,6 +289,8 @@ static void on_lookup_state(struct pawli_conn *conn, int code)
 
     /* A connection cannot be destroyed from its own callback. */
     lookup->result = code;
+    if (code == 0)
+        lookup->reader->is_slow = conn->dialer.is_slow;
     pawli_loop_timer_set(conn->config->loop, &lookup->reader->timer, pawli_boot_ns());
 }
 

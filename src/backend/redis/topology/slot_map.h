@@ -54,6 +54,7 @@ struct pawli_slot_reader {
     char detail[PAWLI_REDIS_DETAIL];
     struct pawli_endpoint seeds[PAWLI_URL_ENDPOINTS_MAX];
     size_t n_seeds;
+    bool is_slow; /* the last lookup that succeeded took longer than the connect timeout */
     /* Since when most seeds are in another cluster, or 0. The owner must then leave the old one. */
     int64_t replaced_ns;
 
