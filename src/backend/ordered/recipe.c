@@ -341,9 +341,14 @@ static void time_out(struct contender *c, struct hold *h)
 static int64_t timeout_ns(const struct contender *c, const struct hold *h)
 {
     bool searches = pawli_wait_found_no_server(c->error) && c->error_ns < h->base.search_until_ns;
+    /* A waiter that has reached the front and only renews its lease has finished queueing. If it
+     * left now, each waiter of a slow store could reach the front just too late, and none be
+     * served. */
+    bool is_confirming = c->state == HOLDING && has_request(c) && c->attempt.hold == h;
 
-    return pawli_wait_deadline_ns(h->base.deadline_ns, h->base.attempt_until_ns, h->waited,
-                                  c->error, searches, h->maybe_written);
+    return pawli_wait_deadline_ns(h->base.deadline_ns, h->base.attempt_until_ns,
+                                  h->waited && !is_confirming, c->error, searches,
+                                  h->maybe_written);
 }
 
 static void report_busy(struct hold *h)

@@ -692,6 +692,39 @@ static void handoff_after_a_long_wait_has_the_full_lease(void **state)
     stop();
 }
 
+static void do_nothing(struct pawli_timer *timer)
+{
+    (void)timer;
+}
+
+/* world_run() would go on until the next timer. */
+static void run_until(int64_t end_ns)
+{
+    static struct pawli_timer timer;
+
+    world_after(end_ns - world.now_ns, &timer, do_nothing);
+    while (pawli_timer_is_set(&timer))
+        world_run(1);
+}
+
+static void wait_timeout_does_not_interrupt_the_write_after_a_handoff(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    struct job *holder = enqueue(0, NULL);
+    struct job *waiter = job_new(1, 0, 20000 * MS);
+    waiter->hold.deadline_ns = world.now_ns + 1500 * MS;
+    waiter->hold.attempt_until_ns = world.now_ns + 5000 * MS;
+    job_start(waiter);
+    run_until(waiter->hold.deadline_ns - 150 * MS);
+    world.settings.service_ns = 100 * MS;
+    release(holder, 0);
+    while (waiter->state == ACQUIRING)
+        world_run(1);
+    assert_true(waiter->state == HOLDING && world.now_ns > waiter->hold.deadline_ns);
+    stop();
+}
+
 static void wait_that_times_out_during_the_owners_minimum_hold_is_finished(void **state)
 {
     (void)state;
@@ -1055,21 +1088,6 @@ struct sale {
 #define SALE_WAIT_NS (2500 * MS)
 #define SALE_LEASE_MS 15000 /* six times the wait timeout, as with the defaults */
 
-static void do_nothing(struct pawli_timer *timer)
-{
-    (void)timer;
-}
-
-/* world_run() would go on until the next timer. */
-static void run_until(int64_t end_ns)
-{
-    static struct pawli_timer timer;
-
-    world_after(end_ns - world.now_ns, &timer, do_nothing);
-    while (pawli_timer_is_set(&timer))
-        world_run(1);
-}
-
 /* Returns the number of grants meanwhile. */
 static int run_sale(const struct sale *sale, int64_t interval_ns, int64_t duration_ns)
 {
@@ -1194,6 +1212,7 @@ int main(void)
         cmocka_unit_test(waiter_whose_entry_was_deleted_queues_again),
         cmocka_unit_test(renewal_after_a_loss_does_not_use_the_owners_next_entry),
         cmocka_unit_test(handoff_after_a_long_wait_has_the_full_lease),
+        cmocka_unit_test(wait_timeout_does_not_interrupt_the_write_after_a_handoff),
         cmocka_unit_test(wait_that_times_out_during_the_owners_minimum_hold_is_finished),
         cmocka_unit_test(frozen_waiter_is_not_granted_an_expired_entry),
         cmocka_unit_test(writes_that_prove_no_lease_are_repeated_slowly),
