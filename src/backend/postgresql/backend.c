@@ -207,7 +207,9 @@ static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_reques
     if (request->op != PAWLI_ORDERED_LIST && request->op != PAWLI_ORDERED_REMOVE &&
         !take_own_entry(request, reply))
         return PAWL_EPARTIAL;
-    if (reply->min_token != 0 && reply->min_token < request->entry.created)
+    if (reply->min_token != 0 &&
+        (reply->min_token < request->entry.created ||
+         (request->op == PAWLI_ORDERED_LIST && request->entry.created != 0)))
         store->may_be_listening = !store->connection.has_pooler;
     if (request->lists) {
         request->entries = reply->entries;

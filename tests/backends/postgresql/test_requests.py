@@ -276,6 +276,13 @@ def test_expired_waiter_is_not_reported_as_a_holder(one):
     assert one.send("remove", holder).entries == []
 
 
+def test_new_connection_listens_although_its_first_waiter_has_the_lock(one, other):
+    one.channel = other.channel = "client"
+    first, _ = one.create(), one.create()
+    other.send("list", first)
+    assert other.sql("SELECT count(*) FROM pg_listening_channels()") == 1
+
+
 def test_only_waiters_listen_and_only_the_next_is_notified(one, other):
     one.channel = "holder"
     holder = one.create()

@@ -555,8 +555,10 @@ BEGIN
             RETURN 'recovering 0';
         END IF;
         -- Every notification in the database wakes every listener, so a client listens only once it
-        -- may have to wait. This takes effect before the advisory lock is released.
-        IF b.channel IS NOT NULL AND (r.op = 'create' OR own.token > front.token) THEN
+        -- may have to wait. This takes effect before the advisory lock is released. After a
+        -- reconnect only its first waiter lists, and may be at the front while the others wait.
+        IF b.channel IS NOT NULL AND (r.op = 'create' OR own.token > front.token
+                                      OR (r.op = 'list' AND own.token IS NOT NULL)) THEN
             EXECUTE format('LISTEN %I', b.channel);
         END IF;
         IF r.lists THEN
