@@ -713,7 +713,7 @@ static void wait_timeout_does_not_interrupt_the_write_after_a_handoff(void **sta
     start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
     struct job *holder = enqueue(0, NULL);
     struct job *waiter = job_new(1, 0, 20000 * MS);
-    waiter->hold.deadline_ns = world.now_ns + 1500 * MS;
+    waiter->hold.deadline_ns = world.now_ns + 800 * MS;
     waiter->hold.attempt_until_ns = world.now_ns + 5000 * MS;
     job_start(waiter);
     run_until(waiter->hold.deadline_ns - 150 * MS);
