@@ -1,4 +1,5 @@
-# Builds the self-contained libraries on Linux, and tests them on real Windows and macOS.
+# Builds the self-contained libraries on Linux, and tests them on real Linux, Windows and macOS.
+# The artifact "packages" leaves out a target whose build failed, and a system whose tests failed.
 # This workflow passes actionlint, but has not run on GitHub yet.
 name: Platforms
 
@@ -8,45 +9,50 @@ permissions:
   contents: read
 
 jobs:
-  dist:
+  build:
     runs-on: ubuntu-latest
     container: debian:12
-    timeout-minutes: 120
-    env:
-      DOTNET_SYSTEM_GLOBALIZATION_INVARIANT: "1"
-      PAWL_REQUIRE_DOTNET: "1"
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        target: [linux-x64, linux-arm64, linux-musl-x64, linux-musl-arm64, win-x64, osx-arm64, osx-x64]
     steps:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
       - uses: actions/checkout@v4
-      - uses: actions/setup-dotnet@v4
-        with:
-          dotnet-version: "10.0.x"
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/cache@v4
         with:
           path: ~/.cache/pawl
-          key: dist-${{ hashFiles('tools/dist/**') }}
-          restore-keys: dist-
-      - run: ./dev dist
+          key: dist-${{ matrix.target }}-${{ hashFiles('tools/dist/**') }}
+      - run: ./dev dist ${{ matrix.target }}
       - uses: actions/upload-artifact@v4
         with:
-          name: dist
+          name: built-${{ matrix.target }}
+          overwrite: true
           path: |
             build-dist/*/libpawl.*
-            build-dist/packages
+            build-dist/packages/*.whl
 
   test:
-    needs: dist
+    if: ${{ !cancelled() }}
+    needs: build
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 45
     strategy:
       fail-fast: false
       matrix:
         include:
-          - runner: windows-latest
+          - system: linux
+            runner: ubuntu-latest
+            library: build-dist/linux-x64/libpawl.so
+            link: -Wl,-rpath,.
+          - system: win
+            runner: windows-latest
             library: build-dist/win-x64/libpawl.dll
             link: -lws2_32 -lcrypt32
-          - runner: macos-latest
+          - system: osx
+            runner: macos-latest
             library: build-dist/osx-arm64/libpawl.dylib
             link: -I/opt/homebrew/include -L/opt/homebrew/lib -Wl,-rpath,.
     env:
@@ -58,7 +64,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
-          name: dist
+          pattern: built-${{ matrix.system }}-*
+          merge-multiple: true
           path: build-dist
       - uses: actions/setup-dotnet@v4
         with:
@@ -66,15 +73,29 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: "3.12"
+      - name: Install cmocka and Redis, which starts as a service
+        if: runner.os == 'Linux'
+        run: sudo apt-get update && sudo apt-get install -y libcmocka-dev redis-server
       - name: Install cmocka and start Redis
         if: runner.os == 'macOS'
-        run: brew install cmocka redis && redis-server --daemonize yes
+        run: |
+          brew install cmocka redis
+          redis-server --daemonize yes
+          until redis-cli ping; do sleep 1; done
       - name: Install cmocka and start Memurai, a port of Redis
         if: runner.os == 'Windows'
         run: |
           /c/msys64/usr/bin/pacman -Sy --noconfirm mingw-w64-ucrt-x86_64-{gcc,cmocka}
           echo C:/msys64/ucrt64/bin >>"$GITHUB_PATH"
           choco install -y memurai-developer
+      - name: Enable AOF, without which the store does not count as healthy
+        shell: python
+        run: |
+          import socket
+          with socket.create_connection(("127.0.0.1", 6379), timeout=30) as redis:
+              redis.sendall(b"CONFIG SET appendonly yes\r\n")
+              reply = redis.recv(1024)
+          assert reply == b"+OK\r\n", reply
       - name: Conformance
         run: |
           cp ${{ matrix.library }} .
@@ -84,7 +105,7 @@ jobs:
           ./conformance "$(python3 -c 'import pathlib; print((pathlib.Path.cwd() / "locks").as_uri())')"
           ./conformance redis://localhost
       - name: .NET binding
-        run: dotnet test tests/bindings/dotnet --filter 'ReentryTests|RegistrationTests|TelemetryTests'
+        run: dotnet test tests/bindings/dotnet
       - name: Python binding
         env:
           PAWL_LIBRARY: ""
@@ -96,3 +117,36 @@ jobs:
               time.sleep(5)
               handle.check()
           PYTHON
+      - uses: actions/upload-artifact@v4
+        with:
+          name: passed-${{ matrix.system }}
+          overwrite: true
+          path: build-dist/*/libpawl.*
+
+  pack:
+    if: ${{ !cancelled() }}
+    needs: test
+    runs-on: ubuntu-latest
+    container: debian:12
+    timeout-minutes: 30
+    env:
+      DOTNET_SYSTEM_GLOBALIZATION_INVARIANT: "1"
+      PAWL_REQUIRE_DOTNET: "1"
+    steps:
+      - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
+      - uses: actions/checkout@v4
+      - uses: actions/setup-dotnet@v4
+        with:
+          dotnet-version: "10.0.x"
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: passed-*
+          merge-multiple: true
+          path: build-dist
+      - run: ./dev dist --pack
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          overwrite: true
+          path: build-dist/packages

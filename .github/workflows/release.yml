@@ -11,6 +11,9 @@ permissions:
   contents: read
 
 jobs:
+  linux:
+    uses: ./.github/workflows/linux.yml
+
   platforms:
     uses: ./.github/workflows/platforms.yml
 
@@ -18,7 +21,9 @@ jobs:
     uses: ./.github/workflows/containers.yml
 
   release:
-    needs: [platforms, containers]
+    # A failed platform is already missing from the packages, so it does not stop the release.
+    if: ${{ !cancelled() && needs.linux.result == 'success' }}
+    needs: [linux, platforms]
     runs-on: ubuntu-latest
     permissions:
       contents: write
@@ -28,14 +33,14 @@ jobs:
         run: grep -F "PAWL_VERSION \"${GITHUB_REF_NAME#v}\"" include/pawl.h
       - uses: actions/download-artifact@v4
         with:
-          name: dist
-          path: build-dist
-      - run: gh release create "$GITHUB_REF_NAME" --draft --notes-file CHANGELOG.md build-dist/packages/*
+          name: packages
+          path: packages
+      - run: gh release create "$GITHUB_REF_NAME" --draft --notes-file CHANGELOG.md packages/*
         env:
           GH_TOKEN: ${{ github.token }}
 
   nuget:
-    if: vars.NUGET_SOURCE != ''
+    if: ${{ !cancelled() && needs.release.result == 'success' && vars.NUGET_SOURCE != '' }}
     needs: release
     runs-on: ubuntu-latest
     environment: publish
@@ -44,7 +49,8 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: dist
+          name: packages
+          path: packages
       - uses: NuGet/login@v1
         id: login
         with:
@@ -55,7 +61,7 @@ jobs:
           API_KEY: ${{ steps.login.outputs.NUGET_API_KEY }}
 
   pypi:
-    if: vars.PUBLISH_TO_PYPI == 'true'
+    if: ${{ !cancelled() && needs.release.result == 'success' && vars.PUBLISH_TO_PYPI == 'true' }}
     needs: release
     runs-on: ubuntu-latest
     environment: publish
@@ -64,7 +70,8 @@ jobs:
     steps:
       - uses: actions/download-artifact@v4
         with:
-          name: dist
+          name: packages
+          path: packages
       - run: rm packages/*.nupkg
       - uses: pypa/gh-action-pypi-publish@release/v1
         with:
@@ -72,8 +79,10 @@ jobs:
           skip-existing: true
 
   image:
-    if: vars.CONTAINER_IMAGE != ''
-    needs: release
+    if: >-
+      !cancelled() && needs.release.result == 'success' && needs.containers.result == 'success' &&
+      vars.CONTAINER_IMAGE != ''
+    needs: [release, containers]
     runs-on: ubuntu-latest
     environment: publish
     env:

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Implements ./dev dist [TARGET...]."""
+"""Implements ./dev dist [TARGET...] and ./dev dist --pack."""
 
 import shutil
 import sys
@@ -16,10 +16,26 @@ import packages
 import targets
 
 
-def main(names):
-    selected = targets.select(names)
-    cache.use_toolchain()
-    libraries = {target: library.build(target) for target in selected}
+def find_libraries():
+    libraries = {}
+    for target in targets.TARGETS.values():
+        if (path := library.DIST / target.name / target.library).exists():
+            libraries[target] = path
+        else:
+            cache.say(f"leaving out {target.name}: there is no {path}")
+    if not libraries:
+        sys.exit("dev: there is no library to pack; run ./dev dist")
+    return libraries
+
+
+def main(arguments):
+    if arguments == ["--pack"]:
+        libraries = find_libraries()
+        cache.use_toolchain()  # for its license texts
+    else:
+        selected = targets.select(arguments)
+        cache.use_toolchain()
+        libraries = {target: library.build(target) for target in selected}
     shutil.rmtree(packages.PACKAGES, ignore_errors=True)
     packages.PACKAGES.mkdir()
     for target, path in libraries.items():

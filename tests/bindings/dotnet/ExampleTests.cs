@@ -19,7 +19,7 @@ public sealed class ExampleTests : IDisposable
 
     public ExampleTests() => factory = new WebApplicationFactory<OrderController>().WithWebHostBuilder(host => host
         .UseSetting("ConnectionStrings:Redis", new Uri(Path.Combine(folder.FullName, "locks")).AbsoluteUri)
-        .UseSetting("ConnectionStrings:Sqlite", $"Data Source={folder}/orders.db")
+        .UseSetting("ConnectionStrings:Sqlite", $"Data Source={folder}/orders.db;Pooling=False") // Windows cannot delete an open file.
         .ConfigureLogging(logging => logging.ClearProviders().AddProvider(log))
         .ConfigureServices(services => services.AddSingleton<PaymentGateway>(payments)
             .Configure<PawlOptions>(options => options.WaitTimeout = Long)));

@@ -14,7 +14,7 @@ public sealed class RepeatTests
     private static async Task<(int Status, bool Complete)> PostOnReusedConnectionAsync(WebApp app, string path, string version = "--http1.1")
     {
         var url = app.Host.Urls.Single();
-        string[] quiet = ["-s", "--noproxy", "*", "-m", "90", "-o", "/dev/null"];
+        string[] quiet = ["-s", "--noproxy", "*", "-m", "90", "-o", OperatingSystem.IsWindows() ? "NUL" : "/dev/null"];
         string[] arguments = [.. quiet, url, "--next", .. quiet, version, "-d", "", "-w", "%{http_code} %{num_connects}", url + path];
         using var curl = Process.Start(new ProcessStartInfo("curl", arguments) { RedirectStandardOutput = true })!;
         var output = (await curl.StandardOutput.ReadToEndAsync()).Split(' ');

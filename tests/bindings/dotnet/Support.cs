@@ -81,11 +81,13 @@ sealed class Section
 /// <summary>A private Redis server on a Unix socket.</summary>
 sealed class RedisServer : IDisposable
 {
-    private readonly DirectoryInfo folder = Directory.CreateTempSubdirectory("pawl-test-");
+    private readonly DirectoryInfo folder;
     private readonly Process process;
 
     public RedisServer()
     {
+        Assert.SkipWhen(OperatingSystem.IsWindows(), "Redis for Windows has no Unix sockets.");
+        folder = Directory.CreateTempSubdirectory("pawl-test-");
         process = Process.Start(Environment.GetEnvironmentVariable("PAWL_REDIS_SERVER") ?? "redis-server",
             ["--port", "0", "--unixsocket", SocketPath, "--dir", folder.FullName, "--save", "", "--logfile", "log"]);
         Assert.True(SpinWait.SpinUntil(Accepts, Long), "Redis did not start");

@@ -1,0 +1,51 @@
+# Lint, the tests and the sanitizers. A release needs all of them.
+# This workflow passes actionlint, but has not run on GitHub yet.
+name: Linux
+
+on: workflow_call
+
+permissions:
+  contents: read
+
+jobs:
+  tests:
+    runs-on: ubuntu-latest
+    container: ${{ matrix.image }}
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        image: ["debian:12", "debian:13"]
+    env:
+      DOTNET_SYSTEM_GLOBALIZATION_INVARIANT: "1"
+      PAWL_REQUIRE_DOTNET: "1"
+    steps:
+      - run: apt-get update && apt-get install -y ca-certificates curl git
+      - uses: actions/checkout@v4
+      - uses: actions/setup-dotnet@v4
+        with:
+          dotnet-version: "10.0.x"
+      - name: Install the version of ruff that ruff.toml requires
+        if: matrix.image == 'debian:12'
+        run: |
+          apt-get install -y pipx
+          PIPX_BIN_DIR=/usr/local/bin pipx install "ruff$(grep -o '==[0-9.]*' ruff.toml)"
+      - run: ./dev lint
+        if: matrix.image == 'debian:12'
+      - run: ./dev test --all
+      - run: ./dev test --overload
+
+  sanitizers:
+    runs-on: ubuntu-latest
+    container:
+      image: debian:13
+      # ThreadSanitizer turns off address randomization, which the default profile forbids.
+      options: --security-opt seccomp=unconfined
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        sanitizer: [address, thread]
+    steps:
+      - uses: actions/checkout@v4
+      - run: ./dev sanitize ${{ matrix.sanitizer }}
