@@ -70,6 +70,8 @@ SYSTEM_CALL = re.compile(r"(?<![\w.>])(pthread_\w+|errno\b|(getenv|fopen|strerro
 IO_CALL = re.compile(
     r"\bpawli_(boot_ns|real_ns|(thread|mutex|cond|socket|wakeup|poller)_\w+)(?=\()"
 )
+# Alibaba Cloud's proxy reads each script, and rejects one whose commands it cannot see.
+COMPUTED_COMMAND = re.compile(r"\bredis\.p?call\b(?!\('[A-Z]+'[,)])")
 
 
 def points_up_in_redis(user, used):
@@ -138,6 +140,13 @@ def check_file(path, text):
                 yield f"{place}: this layer must not include {found[2]}"
             if top in PROGRAMS and not program_may_include(found[2]):
                 yield f"{place}: programs use only the public headers, not {found[2]}"
+
+
+def check_script(path, text):
+    """Yield the problems in a Lua script, or in the scripts that a C file contains."""
+    for number, line in enumerate(text.splitlines(), 1):
+        if COMPUTED_COMMAND.search(line) and not line.lstrip().startswith("--"):
+            yield f"{path}:{number}: the name of a Redis command must be a literal"
 
 
 def imported_names(node):

@@ -65,6 +65,8 @@ def run(*command):
 def rules():
     for path in files("*.[ch]"):
         yield from check_source.check_file(path, Path(path).read_text("utf-8"))
+    for path in files("src/*.lua", "src/*.[ch]"):
+        yield from check_source.check_script(path, Path(path).read_text("utf-8"))
     for path in files("bindings/python/pawl/*.py"):
         yield from check_source.check_python_module(path, Path(path).read_text("utf-8"))
     sources = files(

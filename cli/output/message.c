@@ -232,7 +232,8 @@ int print_failure(const char *what, int result)
 
     if (what[0] == '\0')
         what = "''";
-    if (result == PAWL_ENOPERM && uses_redis)
+    /* No ACL rule helps if a proxy has rejected a script. */
+    if (result == PAWL_ENOPERM && uses_redis && strstr(detail, "script_check_enable") == NULL)
         print_error("%s: %s (%s); %s", what, result_text(result), detail, permission_hint());
     else if (detail[0] != '\0')
         print_error("%s: %s (%s)", what, result_text(result), detail);

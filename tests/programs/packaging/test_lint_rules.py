@@ -2,7 +2,7 @@
 
 import pytest
 
-from check_source import check_file, check_python_module, find_cycles
+from check_source import check_file, check_python_module, check_script, find_cycles
 from commands import SOURCE, run, write
 
 
@@ -65,6 +65,15 @@ def test_python_module_imports_only_lower_layers(statement):
     for used in ("django", "_client", "_fence", "Client"):
         assert len(problems(used)) == 1, used
     assert not problems("_handle")
+
+
+@pytest.mark.parametrize(
+    "code",
+    ["redis.call(name, key)", "redis.pcall(unpack(a))", "redis.call('H' .. a)", "f = redis.call"],
+)
+def test_script_names_its_commands_literally(code):
+    assert len(list(check_script("a.lua", code))) == 1
+    assert not list(check_script("a.lua", f"-- {code}\nredis.pcall('GET', key)"))
 
 
 def test_python_module_needs_a_layer():

@@ -83,8 +83,9 @@ int pawli_conn_rejected(struct pawli_conn *conn, const char *command, const redi
 {
     char text[PAWLI_PRINTABLE_LEN];
 
-    return pawli_conn_error(conn, pawli_redis_caught_error(reply->str), "%s: the server replied %s",
-                            command, pawli_printable(reply->str, reply->len, text));
+    return pawli_conn_error(
+        conn, pawli_redis_caught_error(reply->str), "%s: the server replied %s%s", command,
+        pawli_printable(reply->str, reply->len, text), pawli_redis_error_hint(reply->str));
 }
 
 const char *pawli_conn_detail(const struct pawli_conn *conn)

@@ -108,6 +108,8 @@ int pawli_redis_error(const char *text)
 
 const char *pawli_redis_error_hint(const char *text)
 {
+    if (starts_with(text, "ERR bad lua script"))
+        return " (on Alibaba Cloud, set the parameter script_check_enable to 0)";
     /* The scripts check the type of the lock key, so this error is about an auxiliary key. */
     return starts_with(text, "WRONGTYPE")
                ? " (an internal pawl:* key has the wrong type: delete it)"

@@ -9,18 +9,32 @@ local key, marker = KEYS[1], ARGV[1]
 
 --@import server_time
 local now_us = server_time()
-local commands = {
-  {'EXISTS', key}, {'PTTL', key}, {'HMGET', key, 'x'}, {'HGETALL', key}, {'HDEL', key, 'x'},
-  {'DEL', key}, {'PEXPIRE', key, '1'}, {'TYPE', key}, {'ZRANGE', key, '0', '0'},
-  {'ZSCORE', key, 'x'}, {'ZCOUNT', key, '0', '1'}, {'ZREVRANGEBYSCORE', key, '1', '0'},
-  {'ZREM', key, 'x'}, {'ZREMRANGEBYSCORE', key, '0', '1'}, {'HLEN', key}, {'HGET', key, 'x'},
-  {'ZCARD', key}, {'HKEYS', key}, {'GET', key},
-}
-for _, command in ipairs(commands) do
-  local reply = redis.pcall(unpack(command))
-  if type(reply) == 'table' and reply.err then
-    return {PAWL_ESERVER, now_us, reply.err, command[1]}
+local failure
+local function check(command, reply)
+  if not failure and type(reply) == 'table' and reply.err then
+    failure = {PAWL_ESERVER, now_us, reply.err, command}
   end
 end
+check('EXISTS', redis.pcall('EXISTS', key))
+check('PTTL', redis.pcall('PTTL', key))
+check('HMGET', redis.pcall('HMGET', key, 'x'))
+check('HGETALL', redis.pcall('HGETALL', key))
+check('HDEL', redis.pcall('HDEL', key, 'x'))
+check('DEL', redis.pcall('DEL', key))
+check('PEXPIRE', redis.pcall('PEXPIRE', key, '1'))
+check('TYPE', redis.pcall('TYPE', key))
+check('ZRANGE', redis.pcall('ZRANGE', key, '0', '0'))
+check('ZSCORE', redis.pcall('ZSCORE', key, 'x'))
+check('ZCOUNT', redis.pcall('ZCOUNT', key, '0', '1'))
+check('ZREVRANGEBYSCORE', redis.pcall('ZREVRANGEBYSCORE', key, '1', '0'))
+check('ZREM', redis.pcall('ZREM', key, 'x'))
+check('ZREMRANGEBYSCORE', redis.pcall('ZREMRANGEBYSCORE', key, '0', '1'))
+check('HLEN', redis.pcall('HLEN', key))
+check('HGET', redis.pcall('HGET', key, 'x'))
+check('ZCARD', redis.pcall('ZCARD', key))
+check('HKEYS', redis.pcall('HKEYS', key))
+check('GET', redis.pcall('GET', key))
+if failure then return failure end
+
 local fields = redis.pcall('HMGET', marker, 'period', 'process', 'epoch')
 return {PAWL_OK, now_us, tonumber(fields[1]), fields[2] or nil, tonumber(fields[3])}

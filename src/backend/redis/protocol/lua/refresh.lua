@@ -6,17 +6,17 @@
 -- Replies: {PAWL_OK, now_us} if nothing is left to do, or those of check_recovery
 local key, settings, uses_locks = KEYS[1], ARGV[1], ARGV[2] == '1'
 
---@import server_time, read_text, load_marker, parse_primary_replid, parse_current_epoch
---@import check_recovery
+--@import server_time, read_info, read_cluster, load_marker, parse_primary_replid
+--@import parse_current_epoch, check_recovery
 local now_us = server_time()
-local replication = read_text('INFO', 'replication')
+local replication = read_info('replication')
 local replid, err = parse_primary_replid(replication)
 if err then return {PAWL_ESERVER, now_us, err} end
 local epoch, location = string.match(settings, '^%d+ %d+ (%S+) %d+ ?(.*)')
 local marker, copies = load_marker(key, location, replication)
 if not (marker.replid or uses_locks) then return {PAWL_OK, now_us} end
 
-if location ~= '' then epoch = parse_current_epoch(read_text('CLUSTER', 'INFO')) end
+if location ~= '' then epoch = parse_current_epoch(read_cluster('INFO')) end
 local is_current = marker.replid == replid and marker.epoch == epoch and marker.wait == 0
 for _, copy in ipairs(copies) do is_current = is_current and copy.replid == replid end
 if is_current then return {PAWL_OK, now_us} end

@@ -9,17 +9,22 @@
 --   age       for how long no other server can have been in use, in ms
 --   location  only in a cluster, where the last key is a placeholder: see marker.lua
 
-local function read_text(command, argument)
-  local reply = redis.pcall(command, argument)
+local function read_info(section)
+  local reply = redis.pcall('INFO', section)
+  return type(reply) == 'string' and reply or ''
+end
+
+local function read_cluster(subcommand)
+  local reply = redis.pcall('CLUSTER', subcommand)
   return type(reply) == 'string' and reply or ''
 end
 
 -- Returns the texts for parse_history and find_witness.
 local function read_history(replication, in_cluster)
-  return {replication = replication, server = read_text('INFO', 'server'),
-          stats = read_text('INFO', 'stats'), commandstats = read_text('INFO', 'commandstats'),
-          cluster = in_cluster and read_text('CLUSTER', 'INFO') or nil,
-          nodes = in_cluster and read_text('CLUSTER', 'NODES') or nil}
+  return {replication = replication, server = read_info('server'),
+          stats = read_info('stats'), commandstats = read_info('commandstats'),
+          cluster = in_cluster and read_cluster('INFO') or nil,
+          nodes = in_cluster and read_cluster('NODES') or nil}
 end
 
 -- Updates marker.contact if it is due. Returns an error if this primary may have been replaced.
@@ -56,7 +61,7 @@ local function update_marker(key, client, replication, now_us)
   for field, value in pairs(stored) do marker[field] = value end
   if client.epoch == NO_EPOCH then client.epoch = marker.epoch end
 
-  local commandstats = client.in_cluster and read_text('INFO', 'commandstats') or ''
+  local commandstats = client.in_cluster and read_info('commandstats') or ''
   if client.replid ~= marker.replid or client.epoch ~= marker.epoch or
      may_have_missed_flush(marker, commandstats) then
     --@import read_history, find_witness, parse_history, start_recovery
@@ -67,7 +72,7 @@ local function update_marker(key, client, replication, now_us)
   end
   marker.flushes, marker.imports = count_flushes(commandstats), count_imports(commandstats)
   if client.in_cluster and now_us < marker.start then
-    local peers = parse_peers(read_text('CLUSTER', 'NODES'))
+    local peers = parse_peers(read_cluster('NODES'))
     local start_us = find_cluster_start(peers, marker.noticed, client.margin_ms * 1000, now_us)
     marker.start = math.min(marker.start, start_us)
   end
@@ -75,7 +80,7 @@ local function update_marker(key, client, replication, now_us)
   record_period(marker, client, now_us)
   local contact_err = client.in_cluster and check_contact(marker, now_us) or nil
   if client.in_cluster and not contact_err then
-    marker.epoch = parse_current_epoch(read_text('CLUSTER', 'INFO'))
+    marker.epoch = parse_current_epoch(read_cluster('INFO'))
   end
 
   local err = save_marker(stored, copies, marker, now_us)
