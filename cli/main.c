@@ -194,8 +194,9 @@ static const struct command {
 { "verify", command_verify, N_(
 "usage: pawl verify [OPTION...] NAME\n"
 "\n"
-"Run clients that compete for the lock NAME. Check that their critical sections never overlap\n"
-"and that fencing tokens increase. The exit code is 1 if a check fails.\n"
+"Run clients that compete for the lock NAME. Check that their critical sections never overlap,\n"
+"that fencing tokens increase, that no client starves, and that handoffs are fast. On Redis,\n"
+"also use names such as NAME:{a}, to reach several shards. The exit code is 1 if a check fails.\n"
 "\n"
 "  --clients N  number of clients (default: 4)\n"
 "  --seconds N  test duration (default: 5)\n"

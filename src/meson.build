@@ -109,6 +109,7 @@ sources = files(
   'backend/redis/node/handover.c',
   'backend/redis/node/node.c',
   'backend/redis/node/preflight.c',
+  'backend/redis/node/shards.c',
   'backend/redis/node/replicas.c',
 
   'backend/redis/topology/topology.c',
@@ -125,6 +126,7 @@ sources = files(
   'backend/redis/lock/renew.c',
   'backend/redis/lock/store.c',
   'backend/redis/lock/wait_queue.c',
+  'backend/redis/lock/poll_pace.c',
 
   'backend/redis/admin/diagnose.c',
   'backend/redis/admin/init.c',

@@ -546,7 +546,7 @@ static const char *const questions[] = {
 static void report_error(int rc)
 {
     report_add(LEVEL_FAIL, pawl_result_name(rc), "%s (%s)", result_text(rc), pawl_error_detail());
-    if (rc == PAWL_ENOPERM && !store_is_redis())
+    if (rc == PAWL_ENOPERM && !acl_may_help(pawl_error_detail()))
         return; /* the detail names what was denied */
     if (rc == PAWL_ENOPERM)
         report_fix("%s", permission_hint());

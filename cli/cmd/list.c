@@ -96,6 +96,8 @@ static void print_list(struct pawl_lock_list *list, bool strings)
         print_error(
             _("locks in an unknown format version, not listed: %zu; upgrade all pawl clients"),
             list->n_unreadable);
+    if (list->truncated)
+        print_error(_("the list may be incomplete: cannot scan each shard behind this proxy"));
     if (list->n_locks > 1)
         qsort(list->locks, list->n_locks, sizeof *list->locks, compare_age);
     if (common_options.json) {

@@ -1,5 +1,6 @@
-/* pawl verify: test mutual exclusion. Worker processes contend for a lock and report their critical
- * sections. They share this host's clock, so any overlap is a violation. */
+/* pawl verify: test whether locks work on a store. Worker processes contend for a lock and report
+ * their critical sections. They share this host's clock, so any overlap is a violation. On Redis
+ * they move through several names, because each shard behind one address can behave differently. */
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
@@ -8,6 +9,7 @@
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -33,41 +35,92 @@
 #define TIMELINE_ROWS 20
 #define TIMELINE_WIDTH 50
 
+/* A name is tested for at least this time, and for this many turns of each worker. */
+#define MIN_NAME_MS 500
+#define MIN_TURNS 20
+/* A worker starves if another gets this many times its grants, and enough to rule out chance. */
+#define STARVED_RATIO 4
+#define STARVED_MIN_GRANTS 12
+/* A name fails if several of its handoffs take this long, and at least this percentage. */
+#define SLOW_HANDOFF_MS 100
+#define SLOW_HANDOFF_PERCENT 10
+
+/* The hash tags put one name in each quarter of the hash slots. */
+static const char *const suffixes[] = { "", ":{b}", ":{a}", ":{c}", ":{d}" };
+#define MAX_NAMES ((int)(sizeof suffixes / sizeof suffixes[0]))
+
 /* Smaller than PIPE_BUF, so workers write it atomically. */
 struct section {
+    int64_t request_ns;
     int64_t enter_ns;
     int64_t leave_ns;
     uint64_t token;
     int worker;
+    int name;   /* an index */
     int result; /* PAWL_OK if the lock was held throughout. */
 };
 
+/* What the workers have seen of one name. */
+struct tally {
+    char *name;
+    size_t n_sections;
+    size_t n_failures;
+    size_t per_worker[MAX_WORKERS];
+    size_t n_handoffs;
+    size_t n_slow_handoffs;
+    int64_t handoffs_ns; /* their total */
+    int64_t latest_leave_ns;
+    uint64_t latest_token;
+};
+
 struct verify {
-    const char *name;
+    struct tally names[MAX_NAMES];
+    int n_names;
     int64_t n_workers;
     int64_t seconds;
     int64_t hold_ms;
+    bool is_fair; /* the store promises to serve waiters in order */
     struct section *sections;
     size_t n_sections;
     json_int_t per_worker[MAX_WORKERS];
+    size_t n_overlaps;
+    size_t n_misordered;
     size_t n_failures;
     int last_failure;
     bool timed_out;
 };
 
-static void run_worker(const struct verify *v, int worker, int out_fd)
+/* ---- Workers ---- */
+
+/* A worker that started early would get more grants. The pipe ends once all have closed it. */
+static void await_other_workers(const int start_fds[2])
+{
+    char byte;
+
+    close(start_fds[1]);
+    while (read(start_fds[0], &byte, 1) < 0 && errno == EINTR)
+        ;
+}
+
+static void run_worker(const struct verify *v, int worker, const int start_fds[2], int out_fd)
 {
     struct pawl_lock_options request = { PAWL_SIZE, .lease_ms = LEASE_MS,
                                          .max_hold_ms = PAWL_UNLIMITED };
     struct pawl_client *client = client_open_or_exit();
-    int64_t end_ns = boot_ns() + v->seconds * 1000 * MS;
+    int64_t total_ms = v->seconds * 1000, end_ns;
+    bool explains_failure = worker == 0;
 
-    for (int64_t left_ms = v->seconds * 1000; left_ms > 0; left_ms = (end_ns - boot_ns()) / MS) {
-        struct section s = { .worker = worker };
+    (void)client_probe(client);
+    await_other_workers(start_fds);
+    end_ns = boot_ns() + total_ms * MS;
+    for (int64_t left_ms = total_ms; left_ms > 0; left_ms = (end_ns - boot_ns()) / MS) {
+        struct section s = { .worker = worker,
+                             .name = (int)((total_ms - left_ms) * v->n_names / total_ms),
+                             .request_ns = boot_ns() };
         struct pawl_lock *lock = NULL;
 
         request.wait_ms = left_ms + DRAIN_MS;
-        s.result = pawl_lock_acquire(client, v->name, &request, &lock);
+        s.result = pawl_lock_acquire(client, v->names[s.name].name, &request, &lock);
         if (s.result == PAWL_OK) {
             s.token = pawl_lock_token(lock);
             s.enter_ns = boot_ns();
@@ -76,6 +129,9 @@ static void run_worker(const struct verify *v, int worker, int out_fd)
             s.leave_ns = boot_ns();
             s.result = pawl_lock_check(lock);
             pawl_lock_free(lock);
+        } else if (explains_failure && is_failure(s.result)) {
+            (void)print_failure(v->names[s.name].name, s.result);
+            explains_failure = false;
         }
         if (write(out_fd, &s, sizeof s) != (ssize_t)sizeof s)
             break;
@@ -95,6 +151,7 @@ static void record_section(struct verify *v, const struct section *s)
         v->timed_out = true;
     } else {
         v->n_failures++;
+        v->names[s->name].n_failures++;
         v->last_failure = s->result;
     }
 }
@@ -104,9 +161,9 @@ static void run_workers(struct verify *v)
 {
     pid_t parent = getpid();
     struct section s;
-    int fds[2];
+    int fds[2], start_fds[2];
 
-    if (pipe(fds) < 0)
+    if (pipe(fds) < 0 || pipe(start_fds) < 0)
         exit_program(print_system_error("verify"));
     for (int i = 0; i < v->n_workers; i++) {
         pid_t pid = fork();
@@ -117,11 +174,13 @@ static void run_workers(struct verify *v)
             (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
             close(fds[0]);
             if (getppid() == parent)
-                run_worker(v, i, fds[1]);
+                run_worker(v, i, start_fds, fds[1]);
             _exit(0);
         }
     }
     close(fds[1]);
+    close(start_fds[0]);
+    close(start_fds[1]);
     while (read(fds[0], &s, sizeof s) == (ssize_t)sizeof s)
         record_section(v, &s);
     close(fds[0]);
@@ -129,11 +188,76 @@ static void run_workers(struct verify *v)
         ;
 }
 
+/* ---- Checks ---- */
+
 static int compare_entry_time(const void *a, const void *b)
 {
     const struct section *x = a, *y = b;
 
     return (x->enter_ns > y->enter_ns) - (x->enter_ns < y->enter_ns);
+}
+
+/* Takes the sections in the order of their entry. */
+static void tally_section(struct verify *v, const struct section *s)
+{
+    struct tally *t = &v->names[s->name];
+    int64_t idle_ns = s->enter_ns - t->latest_leave_ns;
+
+    v->n_overlaps += idle_ns < 0;
+    v->n_misordered += t->n_sections > 0 && s->token <= t->latest_token;
+    if (idle_ns >= 0 && s->request_ns < t->latest_leave_ns) {
+        t->n_handoffs++;
+        t->n_slow_handoffs += idle_ns > SLOW_HANDOFF_MS * MS;
+        t->handoffs_ns += idle_ns;
+    }
+    t->n_sections++;
+    t->per_worker[s->worker]++;
+    t->latest_token = s->token;
+    if (s->leave_ns > t->latest_leave_ns)
+        t->latest_leave_ns = s->leave_ns;
+}
+
+static int count_starved(const struct verify *v, const struct tally *t)
+{
+    size_t most = 0;
+    int n_starved = 0;
+
+    for (int i = 0; i < v->n_workers; i++)
+        most = t->per_worker[i] > most ? t->per_worker[i] : most;
+    for (int i = 0; i < v->n_workers; i++)
+        n_starved += t->per_worker[i] * STARVED_RATIO < most;
+    return v->is_fair && most >= STARVED_MIN_GRANTS ? n_starved : 0;
+}
+
+static bool is_slow(const struct tally *t)
+{
+    return t->n_slow_handoffs > 1 &&
+           t->n_slow_handoffs * 100 >= t->n_handoffs * SLOW_HANDOFF_PERCENT;
+}
+
+static bool is_unusable(const struct tally *t)
+{
+    return t->n_sections == 0 && t->n_failures > 0;
+}
+
+static bool excludes(const struct verify *v)
+{
+    return v->n_overlaps == 0 && v->n_misordered == 0 && v->n_sections > 0;
+}
+
+static bool has_passed(const struct verify *v)
+{
+    for (const struct tally *t = v->names; t < v->names + v->n_names; t++)
+        if (count_starved(v, t) > 0 || is_slow(t) || is_unusable(t))
+            return false;
+    return excludes(v);
+}
+
+/* ---- Output ---- */
+
+static int64_t mean_handoff_us(const struct tally *t)
+{
+    return t->n_handoffs > 0 ? t->handoffs_ns / (int64_t)t->n_handoffs / 1000 : 0;
 }
 
 static void print_timeline(const struct verify *v)
@@ -154,60 +278,87 @@ static void print_timeline(const struct verify *v)
     }
 }
 
-static void print_results(const struct verify *v, size_t overlaps, size_t misordered, bool passed)
+static void print_json(const struct verify *v)
 {
-    if (common_options.json) {
-        json_t *counts = json_array();
+    json_t *counts = json_array(), *names = json_array();
 
-        for (int i = 0; i < v->n_workers; i++)
-            (void)json_array_append_new(counts, json_integer(v->per_worker[i]));
-        json_print(json_pack("{s:b,s:I,s:I,s:I,s:I,s:o}", "excludes", passed, "sections",
-                             (json_int_t)v->n_sections, "overlaps", (json_int_t)overlaps,
-                             "disorders", (json_int_t)misordered, "failures",
-                             (json_int_t)v->n_failures, "per_client", counts));
-    } else if (v->n_sections == 0) {
-        (void)puts(_("result: the lock was never acquired"));
-    } else {
-        print_timeline(v);
-        (void)printf(_("%zu critical sections; per process:"), v->n_sections);
-        for (int i = 0; i < v->n_workers; i++)
-            (void)printf(" %lld", v->per_worker[i]);
-        (void)printf(_("\noverlaps: %zu   tokens out of order: %zu   not granted or lost: %zu\n"),
-                     overlaps, misordered, v->n_failures);
-        (void)puts(passed ? _("result: mutual exclusion held")
-                          : _("result: MUTUAL EXCLUSION OR TOKEN ORDER WAS VIOLATED"));
-    }
+    for (int i = 0; i < v->n_workers; i++)
+        (void)json_array_append_new(counts, json_integer(v->per_worker[i]));
+    for (const struct tally *t = v->names; t < v->names + v->n_names; t++)
+        (void)json_array_append_new(
+            names, json_pack("{s:s,s:I,s:I,s:i,s:I,s:b}", "name", t->name, "sections",
+                             (json_int_t)t->n_sections, "failures", (json_int_t)t->n_failures,
+                             "starved", count_starved(v, t), "handoff_us",
+                             (json_int_t)mean_handoff_us(t), "slow", is_slow(t)));
+    json_print(json_pack("{s:b,s:b,s:I,s:I,s:I,s:I,s:o,s:o}", "passed", has_passed(v), "excludes",
+                         excludes(v), "sections", (json_int_t)v->n_sections, "overlaps",
+                         (json_int_t)v->n_overlaps, "disorders", (json_int_t)v->n_misordered,
+                         "failures", (json_int_t)v->n_failures, "per_client", counts, "names",
+                         names));
 }
+
+static void print_name(const struct verify *v, const struct tally *t)
+{
+    (void)printf(_("%s: %zu grants, %.1f ms per handoff\n"), t->name, t->n_sections,
+                 (double)mean_handoff_us(t) / 1000);
+    if (count_starved(v, t) > 0)
+        (void)printf(
+            _("  FAILED: clients starve: %d got less than a quarter of the grants of another\n"),
+            count_starved(v, t));
+    if (is_slow(t))
+        (void)printf(_("  FAILED: slow handoffs: %zu of %zu took more than %d ms\n"),
+                     t->n_slow_handoffs, t->n_handoffs, SLOW_HANDOFF_MS);
+    if (is_unusable(t))
+        (void)puts(_("  FAILED: every acquire failed"));
+}
+
+static void print_text(const struct verify *v)
+{
+    if (v->n_sections == 0) {
+        (void)puts(_("result: the lock was never acquired"));
+        return;
+    }
+    print_timeline(v);
+    for (int i = 0; i < v->n_names; i++)
+        print_name(v, &v->names[i]);
+    (void)printf(_("%zu critical sections; per process:"), v->n_sections);
+    for (int i = 0; i < v->n_workers; i++)
+        (void)printf(" %lld", v->per_worker[i]);
+    (void)printf(_("\noverlaps: %zu   tokens out of order: %zu   not granted or lost: %zu\n"),
+                 v->n_overlaps, v->n_misordered, v->n_failures);
+    if (has_passed(v))
+        (void)puts(_("result: mutual exclusion held"));
+    else if (excludes(v))
+        (void)puts(_(
+            "result: FAILED: no holders overlapped, but clients were not served properly; run pawl doctor"));
+    else
+        (void)puts(_("result: MUTUAL EXCLUSION OR TOKEN ORDER WAS VIOLATED"));
+}
+
+/* ---- The command ---- */
 
 /* Returns the exit code. */
 static int check_sections(struct verify *v)
 {
-    size_t overlaps = 0, misordered = 0;
-    int64_t latest_leave_ns = 0;
-    bool passed;
-
     if (v->n_sections > 1)
         qsort(v->sections, v->n_sections, sizeof *v->sections, compare_entry_time);
-    for (size_t i = 0; i < v->n_sections; i++) {
-        const struct section *s = &v->sections[i];
-
-        overlaps += s->enter_ns < latest_leave_ns;
-        misordered += i > 0 && s->token <= s[-1].token;
-        latest_leave_ns = s->leave_ns > latest_leave_ns ? s->leave_ns : latest_leave_ns;
-    }
-    passed = overlaps == 0 && misordered == 0 && v->n_sections > 0;
-    print_results(v, overlaps, misordered, passed);
+    for (size_t i = 0; i < v->n_sections; i++)
+        tally_section(v, &v->sections[i]);
+    if (common_options.json)
+        print_json(v);
+    else
+        print_text(v);
     if (v->n_failures > 0)
         print_error(_("last failure: %s"), result_text(v->last_failure));
     if (v->n_sections == 0 && is_failure(v->last_failure))
         return exit_code_for(v->last_failure);
     if (v->n_sections == 0 && v->n_failures == 0 && v->timed_out)
         return EXIT_BUSY;
-    return passed ? EXIT_OK : EXIT_NO;
+    return has_passed(v) ? EXIT_OK : EXIT_NO;
 }
 
 /* Reports a connection problem once, instead of once per worker. Returns an exit code. */
-static int check_connection(void)
+static int check_connection(struct verify *v)
 {
     struct pawl_client *client = NULL;
     int rc = client_open(&client);
@@ -216,8 +367,24 @@ static int check_connection(void)
         rc = client_probe(client);
     if (rc != 0)
         rc = print_failure("verify", rc);
+    else
+        v->is_fair = (pawl_client_capabilities(client) & PAWL_CAP_FIFO) != 0;
     pawl_client_close(client);
     return rc;
+}
+
+static void choose_names(struct verify *v, const char *name)
+{
+    int64_t turns_ms = MIN_TURNS * v->n_workers * v->hold_ms;
+    int64_t n_in_time = v->seconds * 1000 / (turns_ms > MIN_NAME_MS ? turns_ms : MIN_NAME_MS);
+
+    do {
+        size_t size = strlen(name) + strlen(suffixes[v->n_names]) + 1;
+        char *text = check_allocation(malloc(size));
+
+        (void)snprintf(text, size, "%s%s", name, suffixes[v->n_names]);
+        v->names[v->n_names++].name = text;
+    } while (store_is_redis() && v->n_names < MAX_NAMES && v->n_names < n_in_time);
 }
 
 int command_verify(int argc, char **argv)
@@ -236,13 +403,15 @@ int command_verify(int argc, char **argv)
         exit_usage(_("expected one lock name"));
     if (v.hold_ms > 60000)
         exit_usage(_("--hold must be from 0 to 60s, not %s"), format_duration(v.hold_ms));
-    v.name = argv[optind];
     options_finish();
-    rc = check_connection();
+    choose_names(&v, argv[optind]);
+    rc = check_connection(&v);
     if (rc == 0) {
         run_workers(&v);
         rc = check_sections(&v);
     }
+    for (int i = 0; i < v.n_names; i++)
+        free(v.names[i].name);
     free(v.sections);
     return rc;
 }

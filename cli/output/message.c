@@ -226,14 +226,19 @@ const char *permission_hint(void)
              "required permissions");
 }
 
+bool acl_may_help(const char *detail)
+{
+    return uses_redis && strstr(detail, "script_check_enable") == NULL &&
+           strstr(detail, "a proxy ") == NULL;
+}
+
 int print_failure(const char *what, int result)
 {
     const char *detail = is_failure(result) ? pawl_error_detail() : "";
 
     if (what[0] == '\0')
         what = "''";
-    /* No ACL rule helps if a proxy has rejected a script. */
-    if (result == PAWL_ENOPERM && uses_redis && strstr(detail, "script_check_enable") == NULL)
+    if (result == PAWL_ENOPERM && acl_may_help(detail))
         print_error("%s: %s (%s); %s", what, result_text(result), detail, permission_hint());
     else if (detail[0] != '\0')
         print_error("%s: %s (%s)", what, result_text(result), detail);

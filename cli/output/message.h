@@ -64,6 +64,8 @@ void message_defer(struct deferred_messages *buffer);
 /* Writes any deferred messages. Restores the signals first, so that one can end a blocked write. */
 void message_flush_deferred(void);
 
+/* Whether PAWL_ENOPERM with this detail may come from a Redis ACL, and not from a proxy. */
+bool acl_may_help(const char *detail);
 /* Returns advice for PAWL_ENOPERM on Redis. */
 const char *permission_hint(void);
 /* Prints a library result with pawl_error_detail(). Returns the matching exit code. */

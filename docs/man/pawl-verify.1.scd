@@ -10,8 +10,17 @@ pawl verify [OPTION...] NAME
 
 # DESCRIPTION
 
-Run clients that compete for the lock NAME. Check that their critical sections never overlap
-and that fencing tokens increase. The exit code is 1 if a check fails.
+Run clients that compete for the lock NAME. Check that their critical sections never overlap,
+that fencing tokens increase, that no client starves, and that handoffs are fast. On Redis,
+also use names such as NAME:{a}, to reach several shards. The exit code is 1 if a check fails.
+
+A client starves if it gets less than a quarter of the grants of another. This is checked only
+on stores that serve waiters in order. Handoffs are slow if a tenth of them take more than 100 ms,
+so run the command near the store.
+
+The names are tested one after another: NAME, and one name in each quarter of the hash slots.
+A run that is too short for 20 turns of each client per name uses fewer names. If NAME has a hash
+tag, all names are in its slot.
 
 # OPTIONS
 

@@ -36,7 +36,7 @@ struct pawli_scan {
     const char *pattern; /* A glob, without the prefix. */
     unsigned flags;      /* PAWL_LIST_* */
     size_t max_keys;     /* SIZE_MAX for no limit. */
-    bool truncated;      /* Set by the backend if it stops at max_keys. */
+    bool truncated;      /* Set by the backend if it stops at max_keys, or may miss shards. */
     /* Takes a matching name without the prefix. Blocking. An error must end the scan. */
     int (*add)(struct pawli_scan *scan, const char *name, size_t len);
 };

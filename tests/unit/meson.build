@@ -29,6 +29,7 @@ unit_tests = [
   'tls',
   'validity',
   'wait_policy',
+  'poll_pace',
   'acquire_fsm',
   'acquire_fsm_cleanup',
   'acquire_fsm_timeout',

@@ -564,7 +564,7 @@ static void handshake_failures_are_explained(void **state)
         { "-NOAUTH Authentication required.\r\n", PAWL_EAUTH, "password", NULL },
         { "-DENIED Redis is running in protected mode\r\n", PAWL_ENOPERM, "protected", NULL },
         { "+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n", PAWL_EPROTOCOL, "EVAL", NULL },
-        { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n+OK\r\n+OK\r\n-OOM\r\n", PAWL_ENOSPACE, "OOM",
+        { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n+OK\r\n+OK\r\n-OOM\r\n" SHARDS, PAWL_ENOSPACE, "OOM",
           NULL }, /* no time */
         { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n$19\r\nredis_mode:sentinel\r\n", PAWL_EPROTOCOL,
           "a Sentinel", NULL },

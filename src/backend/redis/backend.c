@@ -40,8 +40,13 @@ static void adopt_recovery_period(struct pawli_redis_store *store)
     struct pawli_topology *topology = store->topology;
     int64_t period_ms = DEFAULT_RECOVERY_PERIOD_MS;
 
-    if (!topology->config->is_cluster)
-        period_ms = topology->ops->primary(topology, 0)->server.recovery_period_ms;
+    if (!topology->config->is_cluster) {
+        const struct pawli_preflight *server = &topology->ops->primary(topology, 0)->server;
+
+        /* No client of a sharding proxy has a period. A marker there may be from before the proxy.
+         */
+        period_ms = server->is_sharded ? 0 : server->recovery_period_ms;
+    }
     store->recovery.period_ms = MIN(period_ms, DEFAULT_RECOVERY_PERIOD_MS);
     topology->has_recovery = period_ms > 0;
 }
@@ -52,13 +57,20 @@ static void warn_of_unsafe_failover(struct pawli_redis_store *store)
     struct pawli_node *node = topology->ops->primary(topology, 0);
 
     if (store->warned_of_failover || !topology->config->safety_warnings || node == NULL ||
-        !node->server.has_replicas)
+        !(node->server.has_replicas || node->server.is_sharded))
         return;
     store->warned_of_failover = true;
+    if (pawli_node_recovery_obstacle(node) != NULL) {
+        pawli_conn_log(pawli_node_conn(node), PAWL_LOG_WARN,
+                       "a proxy hides the shards: a failover of one can grant a lock twice. "
+                       "Use fencing tokens, or an instance without shards." PAWLI_HOW_TO_SILENCE);
+        return;
+    }
     pawli_conn_log(
         pawli_node_conn(node), PAWL_LOG_WARN,
-        "the server has replicas and recovery_period is off: a failover can grant a lock "
-        "twice. Add recovery_period=30s to the address of every client." PAWLI_HOW_TO_SILENCE);
+        "the server has %s and recovery_period is off: a failover can grant a lock "
+        "twice. Add recovery_period=30s to the address of every client." PAWLI_HOW_TO_SILENCE,
+        node->server.is_sharded ? "shards" : "replicas");
 }
 
 static void on_failover(void *arg, int64_t clock_lead_ms)

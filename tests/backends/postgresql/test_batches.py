@@ -234,4 +234,7 @@ def test_sweep_deletes_the_expired_rows_of_unused_names(server, actor):
 
 
 def test_verify_finds_no_overlap(any_server):
-    pawl(any_server, "verify", "--seconds", "1", "k", code=0)
+    assert (
+        "overlaps: 0   tokens out of order: 0"
+        in pawl(any_server, "verify", "--seconds", "1", "k").out
+    )

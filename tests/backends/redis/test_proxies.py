@@ -1,5 +1,6 @@
 """A proxy or compatible server either works, or fails with the cause even without a timeout."""
 
+import json
 import re
 import threading
 import time
@@ -53,7 +54,7 @@ def reject_scripts(data):
 
 
 @pytest.mark.parametrize(
-    "change, cause", [(forbid_time, "calls TIME"), (reject_scripts, "bad lua script")]
+    "change, cause", [(forbid_time, "calls TIME"), (reject_scripts, "script_check_enable")]
 )
 def test_script_restriction_is_named(redis, change, cause):
     with Proxy(redis.socket) as relay:
@@ -87,9 +88,12 @@ def test_envoy_is_not_taken_for_a_cluster_after_an_interrupted_handshake(redis, 
     assert dropped
 
 
-def test_proxy_that_spreads_keys_is_refused(redis):
+def test_envoy_with_several_servers_works(redis):
+    """It does not route by hash slot, so a token offset would miss the counters."""
     with RedisServer() as second, Envoy(redis, second) as envoy:
-        assert_refused(envoy.url, "spreads keys over several servers")
+        report = json.loads(pawl(envoy, "verify", "--json", "--seconds", "1", "k").out)
+        assert report["excludes"] and report["failures"] == 0
+        assert "on each shard" in pawl(envoy, "init", "--token-offset", str(2**52)).err
 
 
 @pytest.mark.parametrize("clue", ["refuses CLIENT", "hides INFO"])

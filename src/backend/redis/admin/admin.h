@@ -8,6 +8,8 @@
 
 #include <hiredis/hiredis.h>
 
+#include <pawl.h>
+
 #include "backend/admin.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/protocol/request.h"
@@ -35,6 +37,10 @@ struct pawli_session {
     bool follows_store;       /* The URL has no recovery_period. */
     int64_t marker_period_ms; /* Of other clients, when this one connected; otherwise 0. */
     struct pawli_tenure tenure;
+    bool is_sharded; /* It is a sharding proxy. */
+    bool enforces_slots;
+    const char *recovery_obstacle; /* See pawli_node_recovery_obstacle(). */
+    const char *acks_obstacle;
 
     size_t n_visited;    /* Including the current primary. */
     unsigned generation; /* Of the topology. If it changes, a primary could be skipped. */
@@ -61,6 +67,22 @@ void pawli_session_request(struct pawli_session *session);
  * is its `str`: after a connection error it is a nil reply. */
 const redisReply *pawli_session_send(struct pawli_session *session, const char *const *argv);
 #define PAWLI_SEND(session, ...) pawli_session_send(session, (const char *[]){ __VA_ARGS__, NULL })
+
+#define PAWLI_SHARDS_MAX 256
+
+/* Visits the shards behind a proxy. Starts as zero. */
+struct pawli_shard_walk {
+    char key[PAWL_NAME_MAX]; /* A script with this key runs on the current shard. */
+    uint16_t slot;           /* Of that key. */
+    size_t n_found;
+    size_t n_probes;
+    uint64_t run_id_hashes[PAWLI_SHARDS_MAX];
+};
+
+/* Moves to the first or the next shard. Returns false after the last one, or if the session has an
+ * error. It finds none if scripts cannot read INFO, and can miss a shard that has very few slots.
+ */
+bool pawli_session_next_shard(struct pawli_session *session, struct pawli_shard_walk *walk);
 
 /* Sets the session's error from an unexpected reply, unless it already has one. */
 void pawli_session_fail(struct pawli_session *session, const redisReply *reply);

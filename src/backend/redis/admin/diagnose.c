@@ -117,9 +117,19 @@ static bool can_fail_over(const struct server *s)
     return s->n_replicas > 0 || s->is_promoted || s->session.tenure.epoch >= 0;
 }
 
+/* Some compatible servers, such as Kvrocks, have no replication ID. */
+static bool can_use_recovery(const struct server *s)
+{
+    return s->session.recovery_obstacle == NULL &&
+           (info_equals(s, "role:", "") || !info_equals(s, "master_replid:", ""));
+}
+
 /* AOF does not make a failover safe, so the advice for a server with replicas leaves it out. */
 static const char *data_loss_fix(const struct server *s)
 {
+    if (!can_use_recovery(s))
+        return N_(
+            "check fencing tokens where you write, or keep the locks on a Redis instance without shards");
     if (can_fail_over(s))
         return N_("add recovery_period=30s to the address of every client");
     return N_(
@@ -219,7 +229,7 @@ static void check_cluster(struct server *s)
     const char *fix = N_("run redis-cli --cluster check");
     const char *state, *slots_ok, *coverage;
 
-    if (!s->is_cluster)
+    if (!s->is_cluster || s->session.is_sharded)
         return;
     state = SEND(s, "CLUSTER", "INFO")->str;
     slots_ok = strstr(state, "cluster_slots_ok:");
@@ -301,7 +311,7 @@ static void check_persistence(struct server *s)
         REPORT(s, OK, "aof", NULL, N_("AOF is enabled"));
         if (s->session.recovery_period_ms == 0)
             check_fsync(s);
-    } else if (s->session.recovery_period_ms > 0) {
+    } else if (s->session.recovery_period_ms > 0 && can_use_recovery(s)) {
         REPORT(s, OK, "aof", NULL, N_("AOF is not needed: recovery_period covers a restart"));
     } else if (info_equals(s, "aof_enabled:", "0")) {
         REPORT(s, FAIL, "aof", data_loss_fix(s), N_("AOF is disabled: a restart loses held locks"));
@@ -504,10 +514,30 @@ static void check_node_timeout(struct server *s)
                PAWLI_DECIMAL(outage_ms), PAWLI_DECIMAL(lease_ms));
 }
 
+static void report_no_recovery(struct server *s)
+{
+    const char *obstacle = s->session.recovery_obstacle;
+
+    if (s->session.recovery_period_ms == 0)
+        REPORT(
+            s, is_production(s) && can_fail_over(s) ? FAIL : WARN, "recovery", data_loss_fix(s),
+            N_("a failover can grant a lock twice, and pawl cannot prevent that on this service"));
+    else if (obstacle != NULL)
+        REPORT(s, FAIL, "recovery", obstacle, N_("%s cannot work here: no lock is granted"),
+               "recovery_period");
+    else
+        REPORT(s, FAIL, "recovery", N_("set recovery_period=0: the server has no replication ID"),
+               N_("%s cannot work here: no lock is granted"), "recovery_period");
+}
+
 static void check_recovery(struct server *s)
 {
     long long stall_ms = s->session.recovery_period_ms + s->session.tenure.margin_ms;
 
+    if (!can_use_recovery(s)) {
+        report_no_recovery(s);
+        return;
+    }
     if (s->session.recovery_period_ms == 0) {
         if (can_fail_over(s))
             REPORT(s, is_production(s) ? FAIL : WARN, "recovery", data_loss_fix(s),
@@ -527,7 +557,7 @@ static void check_recovery(struct server *s)
         report_denied(s, "info", LOCKING);
         return;
     }
-    if (s->is_cluster && is_denied(SEND(s, "CLUSTER", "NODES"))) {
+    if (s->is_cluster && !s->session.is_sharded && is_denied(SEND(s, "CLUSTER", "NODES"))) {
         report_denied(s, "cluster|nodes", LOCKING);
         return;
     }
@@ -550,7 +580,7 @@ static void check_same_period(struct server *s)
     const char *fix = N_("give every client the same recovery_period");
     const struct pawli_session *session = &s->session;
 
-    if (s->is_cluster || session->marker_period_ms == 0)
+    if (s->is_cluster || session->is_sharded || session->marker_period_ms == 0)
         return;
     if (session->follows_store)
         REPORT(
@@ -594,15 +624,32 @@ static void check_login(struct server *s)
         pawli_report_no_login(s->report);
 }
 
+/* A missing permission can be granted. For the negative number, see barrier.c. */
+static bool can_use_acks(struct server *s)
+{
+    const redisReply *reply;
+
+    if (s->session.acks_obstacle != NULL)
+        return false;
+    reply = SEND(s, "WAIT", "-1", "1");
+    return is_denied(reply) ? is_error(reply, "NOPERM") : reply->integer >= 0;
+}
+
 static void check_replica_acks(struct server *s)
 {
     const char *id = "replica-acks";
     long long acks = s->session.replica_acks;
     long long connected = s->n_replicas;
 
-    if (acks == 0 && (connected == 0 || survives_partitions(s)))
+    if (acks == 0 && (connected == 0 || survives_partitions(s) || !can_use_acks(s)))
         return;
-    if (acks == 0)
+    if (!can_use_acks(s))
+        REPORT(s, FAIL, id,
+               s->session.acks_obstacle != NULL
+                   ? s->session.acks_obstacle
+                   : N_("remove replica_acks, or connect to a primary that supports WAIT"),
+               N_("%s cannot work here: no lock is granted"), "replica_acks");
+    else if (acks == 0)
         REPORT(
             s, INFO, id,
             N_("if partitions must be safe, set replica_acks to the number of replicas, in addition to recovery_period"),
@@ -672,7 +719,7 @@ static void check_replication_lag(struct server *s)
     const char *fix = N_("fix the slow replica, or lower replica_acks");
     long long lag_ms;
 
-    if (s->session.replica_acks == 0 || s->session.replica_acks > s->n_replicas)
+    if (s->session.replica_acks == 0 || s->session.replica_acks > s->n_replicas || !can_use_acks(s))
         return;
     lag_ms = (s->report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0 ? -1 : measure_lag_ms(s);
     if (lag_ms < 0)
@@ -692,7 +739,7 @@ static void check_replication_lag(struct server *s)
 /* Only on Sentinel and Cluster can a planned failover end the recovery early. */
 static void check_replica_clocks(struct server *s)
 {
-    if (s->n_replicas > 0 && survives_partitions(s))
+    if (s->n_replicas > 0 && survives_partitions(s) && !s->session.is_sharded)
         pawli_session_compare_clocks(&s->session, s->report);
 }
 
@@ -734,11 +781,61 @@ static void check_permissions(struct server *s)
         pawli_report_unverified(s->report, "permissions", "ACL (read-only)");
         return;
     }
-    for (size_t i = 0; i < sizeof probes / sizeof probes[0]; i++)
+    for (size_t i = 0; i < sizeof probes / sizeof probes[0]; i++) {
+        if (probes[i].feature == NOTIFICATION && s->session.is_sharded)
+            continue;
         if (is_denied(pawli_session_send(&s->session, probes[i].argv)))
             report_denied(s, probes[i].name, probes[i].feature);
+    }
     if (s->report->result.n_findings == n_before && s->session.error == 0)
         REPORT(s, OK, "permissions", NULL, N_("the user has the required permissions"));
+}
+
+static void load_info(struct server *s, const redisReply *info)
+{
+    free(s->info);
+    if (info->type != REDIS_REPLY_STRING && !is_denied(info))
+        pawli_session_fail(&s->session, info);
+    s->info = strdup(is_denied(info) ? "" : info->str);
+    if (s->info == NULL) {
+        s->report->out_of_memory = true;
+        s->session.error = PAWL_ENOMEM;
+        return;
+    }
+    s->info_len = strlen(s->info);
+    for (char *end = s->info; (end = strpbrk(end, "\r\n")) != NULL; end++)
+        *end = '\0';
+    s->is_before_7 = info_number(s, "redis_version:") == 5 || info_number(s, "redis_version:") == 6;
+    s->is_cluster = info_number(s, "cluster_enabled:") == 1;
+    s->is_promoted = info_number(s, "second_repl_offset:") > 0;
+    s->n_replicas = info_number(s, "connected_slaves:");
+}
+
+/* A proxy's own INFO may describe the proxy, or any shard. Returns false after the last shard. */
+static bool load_next_shard(struct server *s, struct pawli_shard_walk *walk)
+{
+    if (!pawli_session_next_shard(&s->session, walk))
+        return false;
+    (void)snprintf(s->report->server, sizeof s->report->server, "%.250s#%zu", s->session.address,
+                   walk->n_found);
+    load_info(s, SEND(s, "EVAL", "return redis.call('INFO', 'ALL')", "1", walk->key));
+    return s->session.error == 0;
+}
+
+/* The first shard has had all checks. The others get those that can differ between shards. */
+static void check_other_shards(struct server *s, struct pawli_shard_walk *walk)
+{
+    while (load_next_shard(s, walk)) {
+        check_memory(s);
+        check_persistence(s);
+        check_history(s);
+    }
+    (void)snprintf(s->report->server, sizeof s->report->server, "%s", s->session.address);
+    if (walk->n_found == 0)
+        pawli_report_unverified(s->report, "shards", "INFO (Lua)");
+    REPORT(s, INFO, "proxy", NULL,
+           N_("this is a sharding proxy, so waiters poll; shards found: %s"),
+           PAWLI_DECIMAL(walk->n_found));
 }
 
 static void check_server(struct server *s)
@@ -765,26 +862,16 @@ static void check_server(struct server *s)
         check_same_period,
         check_login,
     };
-    const redisReply *info = SEND(s, "INFO", "ALL");
+    struct pawli_shard_walk walk = { 0 };
 
-    (void)snprintf(s->report->server, sizeof s->report->server, "%s", s->session.address);
-    if (info->type != REDIS_REPLY_STRING && !is_denied(info))
-        pawli_session_fail(&s->session, info);
-    s->info = strdup(is_denied(info) ? "" : info->str);
-    if (s->info == NULL) {
-        s->report->out_of_memory = true;
-        return;
+    if (!load_next_shard(s, &walk)) {
+        load_info(s, SEND(s, "INFO", "ALL"));
+        (void)snprintf(s->report->server, sizeof s->report->server, "%s", s->session.address);
     }
-    s->info_len = strlen(s->info);
-    for (char *end = s->info; (end = strpbrk(end, "\r\n")) != NULL; end++)
-        *end = '\0';
-    s->is_before_7 = info_number(s, "redis_version:") == 5 || info_number(s, "redis_version:") == 6;
-    s->is_cluster = info_number(s, "cluster_enabled:") == 1;
-    s->is_promoted = info_number(s, "second_repl_offset:") > 0;
-    s->n_replicas = info_number(s, "connected_slaves:");
     for (size_t i = 0; i < sizeof checks / sizeof checks[0] && s->session.error == 0; i++)
         checks[i](s);
-    free(s->info);
+    if (s->session.is_sharded && s->session.error == 0)
+        check_other_shards(s, &walk);
 }
 
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
@@ -808,5 +895,6 @@ int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
                    admin->detail);
     }
     pawli_session_close(&s.session);
+    free(s.info);
     return checked_any ? 0 : error;
 }

@@ -15,6 +15,7 @@
 #include "util/printable.h"
 
 #define PAGE_KEYS 1000
+#define SCAN_REFUSED 1
 
 static char *build_glob(const char *prefix, const char *pattern)
 {
@@ -32,8 +33,26 @@ static char *build_glob(const char *prefix, const char *pattern)
     return glob;
 }
 
-static int scan_primary(struct pawli_session *session, struct pawli_scan *scan, const char *glob,
-                        size_t prefix_len, size_t *n_scanned)
+/* With @shard_key, a script runs the command on the shard that has that key. */
+static const redisReply *send_scan(struct pawli_session *session, const char *shard_key,
+                                   const char *cursor, const char *glob, const char *type_option)
+{
+    enum { SCRIPT_WORDS = 4 };
+    const char *argv[] = { "EVAL",      "return redis.pcall('SCAN', unpack(ARGV, 2))",
+                           "1",         shard_key,
+                           "SCAN",      cursor,
+                           "MATCH",     glob,
+                           "COUNT",     PAWLI_DECIMAL(PAGE_KEYS),
+                           type_option, "hash",
+                           NULL };
+
+    return pawli_session_send(session, shard_key != NULL ? argv : argv + SCRIPT_WORDS);
+}
+
+/* Returns 0, an error, or SCAN_REFUSED after a reply that has set the session's error. */
+static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
+                       const char *shard_key, const char *glob, size_t prefix_len,
+                       size_t *n_scanned)
 {
     /* NULL ends the command before the type filter. */
     const char *type_option = (scan->flags & PAWL_LIST_AMBIGUOUS) != 0 ? NULL : "TYPE";
@@ -47,19 +66,20 @@ static int scan_primary(struct pawli_session *session, struct pawli_scan *scan, 
             scan->truncated = true;
             break;
         }
-        reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT",
-                           PAWLI_DECIMAL(PAGE_KEYS), type_option, "hash");
-        /* Redis 5 has no type filter. The inspection then drops the keys that are not locks. */
-        if (type_option != NULL && reply->type == REDIS_REPLY_ERROR &&
-            strstr(reply->str, "syntax error") != NULL) {
+        reply = send_scan(session, shard_key, cursor, glob, type_option);
+        /* Redis 5 and some proxies have no type filter. The inspection then drops the keys that are
+         * not locks. */
+        if (type_option != NULL && reply->type == REDIS_REPLY_ERROR) {
             type_option = NULL;
-            reply = PAWLI_SEND(session, "SCAN", cursor, "MATCH", glob, "COUNT",
-                               PAWLI_DECIMAL(PAGE_KEYS));
+            reply = send_scan(session, shard_key, cursor, glob, NULL);
         }
         keys = pawli_reply_at(reply, 1);
-        if (keys->type != REDIS_REPLY_ARRAY) {
-            pawli_session_fail(session, reply);
+        if (session->error != 0)
             return session->error;
+        if (keys->type != REDIS_REPLY_ARRAY ||
+            pawli_reply_at(reply, 0)->type != REDIS_REPLY_STRING) {
+            pawli_session_fail(session, reply);
+            return SCAN_REFUSED;
         }
         for (size_t i = 0; rc == 0 && i < keys->elements; i++) {
             const redisReply *key = keys->element[i];
@@ -74,6 +94,28 @@ static int scan_primary(struct pawli_session *session, struct pawli_scan *scan, 
     return rc;
 }
 
+/* A proxy's own SCAN may cover all shards, or only one, and its replies do not show which. So each
+ * shard is also scanned by a script. That alone could miss a shard that has very few slots. */
+static int scan_proxy(struct pawli_session *session, struct pawli_scan *scan, const char *glob,
+                      size_t prefix_len)
+{
+    struct pawli_shard_walk walk = { 0 };
+    size_t n_by_script = 0, n_by_proxy = 0;
+    bool has_all_shards;
+    int rc = 0;
+
+    while (rc == 0 && pawli_session_next_shard(session, &walk))
+        rc = scan_server(session, scan, walk.key, glob, prefix_len, &n_by_script);
+    if (rc < 0)
+        return rc;
+    if (rc == SCAN_REFUSED)
+        session->error = 0;
+    has_all_shards = rc == 0 && walk.n_found > 0;
+    scan->truncated |= !has_all_shards;
+    rc = scan_server(session, scan, NULL, glob, prefix_len, &n_by_proxy);
+    return rc == SCAN_REFUSED && has_all_shards ? 0 : rc;
+}
+
 int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
     const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
@@ -83,7 +125,11 @@ int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan)
     int rc = glob == NULL ? PAWL_ENOMEM : 0;
 
     while (rc == 0 && pawli_session_next(&session))
-        rc = scan_primary(&session, scan, glob, strlen(prefix), &n_scanned);
+        rc = session.is_sharded
+                 ? scan_proxy(&session, scan, glob, strlen(prefix))
+                 : scan_server(&session, scan, NULL, glob, strlen(prefix), &n_scanned);
+    if (rc == SCAN_REFUSED)
+        rc = session.error;
     pawli_session_close(&session);
     free(glob);
     return rc;

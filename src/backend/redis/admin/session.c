@@ -18,6 +18,8 @@
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/node/replicas.h"
+#include "backend/redis/node/shards.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
@@ -26,6 +28,7 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/list.h"
+#include "util/map.h"
 #include "util/printable.h"
 
 static char empty_string[1];
@@ -88,11 +91,15 @@ static void end_job(struct pawli_session *session, int code, const char *detail)
         (void)snprintf(session->address, sizeof session->address,
                        pawli_endpoint_is_unix(&dialer->endpoint) ? "%s" : "%s:%u",
                        pawli_dialer_host(dialer), dialer->endpoint.port);
-        session->replica_acks = node->barrier.acks;
+        session->replica_acks = node->config->replica_acks;
         session->recovery_period_ms = session->store->recovery.period_ms;
         session->follows_store = session->store->recovery.follows_store;
         session->marker_period_ms = node->server.recovery_period_ms;
         session->tenure = node->tenure;
+        session->is_sharded = node->server.is_sharded;
+        session->enforces_slots = node->server.shards.enforces_slots;
+        session->recovery_obstacle = pawli_node_recovery_obstacle(node);
+        session->acks_obstacle = pawli_node_acks_obstacle(node);
     }
     session->store->n_requests--;
     session->job.finish(&session->job, code, detail);
@@ -237,6 +244,37 @@ bool pawli_session_next(struct pawli_session *session)
     session->first_slot = 0;
     pawli_session_refresh(session, NULL);
     return session->error != 0 || session->address[0] != '\0';
+}
+
+/* Returns false if the walk has already visited this shard. */
+static bool add_shard(struct pawli_shard_walk *walk, const char *run_id)
+{
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, run_id, strlen(run_id));
+
+    for (size_t i = 0; i < walk->n_found; i++)
+        if (walk->run_id_hashes[i] == hash)
+            return false;
+    walk->run_id_hashes[walk->n_found++] = hash;
+    return true;
+}
+
+/* The more shards there are, the smaller they are, so each one adds a round of probes. */
+bool pawli_session_next_shard(struct pawli_session *session, struct pawli_shard_walk *walk)
+{
+    while (session->is_sharded && session->error == 0 && walk->n_found < PAWLI_SHARDS_MAX &&
+           walk->n_probes <= walk->n_found * PAWLI_SHARD_PROBES) {
+        char run_id[PAWLI_RUN_ID_SIZE];
+        const redisReply *reply;
+
+        walk->slot = pawli_shard_key(session->admin->options->prefix, walk->n_probes++, walk->key);
+        reply = PAWLI_SEND(session, "EVAL", pawli_shard_script, "1", walk->key);
+        if (reply->type == REDIS_REPLY_ERROR)
+            pawli_session_fail(session, reply);
+        pawli_shard_run_id(reply, run_id);
+        if (run_id[0] != '\0' && add_shard(walk, run_id))
+            return true;
+    }
+    return false;
 }
 
 void pawli_session_close(struct pawli_session *session)

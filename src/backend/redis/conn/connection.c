@@ -312,9 +312,8 @@ static int check_setname(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-/* Returns NULL after the last step. */
-static const struct pawli_handshake_step *handshake_step(const struct pawli_conn *conn,
-                                                         size_t index)
+/* Sets conn->run. Returns NULL after the last step. */
+static const struct pawli_handshake_step *handshake_step(struct pawli_conn *conn, size_t index)
 {
     static const struct pawli_handshake_step common[] = {
         { .encode = pawli_conn_encode_auth, .check = check_auth },
@@ -331,9 +330,11 @@ static const struct pawli_handshake_step *handshake_step(const struct pawli_conn
             return &common[i];
         index--;
     }
-    for (size_t i = 0; i < conn->n_steps; index -= conn->steps[i++].repeats + 1)
+    for (size_t i = 0; i < conn->n_steps; index -= conn->steps[i++].repeats + 1) {
+        conn->run = index;
         if (index <= conn->steps[i].repeats)
             return &conn->steps[i];
+    }
     return NULL;
 }
 
@@ -358,20 +359,28 @@ static int write_socket(struct pawli_conn *conn)
     return rc < 0 ? pawli_conn_error(conn, rc, "cannot poll the socket") : 0;
 }
 
+static bool awaits_earlier_replies(const struct pawli_conn *conn,
+                                   const struct pawli_handshake_step *step)
+{
+    return step->is_needed != NULL && conn->run == 0;
+}
+
+/* Sends the steps from conn->step on. */
 static int send_handshake(struct pawli_conn *conn)
 {
     const struct pawli_handshake_step *step;
     int rc = 0;
 
-    for (; rc == 0 && (step = handshake_step(conn, conn->step)) != NULL; conn->step++) {
+    for (size_t i = conn->step; rc == 0 && (step = handshake_step(conn, i)) != NULL; i++) {
         const char *argv[] = { step->command, step->argument };
 
+        if (i > conn->step && awaits_earlier_replies(conn, step))
+            break;
         if (step->command != NULL)
             rc = pawli_command_append(&conn->out, step->argument != NULL ? 2 : 1, argv);
         else
             rc = step->encode(conn);
     }
-    conn->step = 0;
     return rc < 0 ? pawli_conn_error(conn, rc, "no memory for the handshake") : write_socket(conn);
 }
 
@@ -386,6 +395,7 @@ static int on_ping_reply(struct pawli_conn *conn, const redisReply *reply)
 
 static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
 {
+    const struct pawli_handshake_step *next;
     int rc;
 
     if (conn->proxy_test == PAWLI_PING_SENT)
@@ -404,8 +414,11 @@ static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
             return pawli_conn_rejected(conn, "handshake", reply);
     }
     rc = handshake_step(conn, conn->step++)->check(conn, reply);
-    if (rc < 0 || handshake_step(conn, conn->step) != NULL)
+    next = handshake_step(conn, conn->step);
+    if (rc < 0 || (next != NULL && !awaits_earlier_replies(conn, next)))
         return rc;
+    if (next != NULL && next->is_needed(conn))
+        return send_handshake(conn);
     pawli_dialer_accept(&conn->dialer);
     pawli_loop_timer_clear(conn->config->loop, &conn->timer);
     conn->state = PAWLI_CONN_READY;

@@ -63,14 +63,17 @@ struct pawli_conn_config {
 void pawli_conn_config_init(struct pawli_conn_config *config);
 void pawli_conn_config_destroy(struct pawli_conn_config *config);
 
-/* One command of the handshake. All steps are sent in one write. */
+/* One command of the handshake. The steps are sent in one write, except for is_needed. */
 struct pawli_handshake_step {
     const char *command; /* NULL: call encode, which appends one command to conn->out */
     const char *argument;
     int (*encode)(struct pawli_conn *conn);
     /* Returns 0, or pawli_conn_error() to reject this server. */
     int (*check)(struct pawli_conn *conn, const redisReply *reply);
-    size_t repeats; /* it runs this many more times; conn->step tells the runs apart */
+    size_t repeats; /* it runs this many more times; conn->run tells the runs apart */
+    /* Only for the last step. If set, it is called after all earlier replies, and the step is sent
+     * only if it returns true. */
+    bool (*is_needed)(const struct pawli_conn *conn);
 };
 
 enum pawli_conn_state {
@@ -114,6 +117,7 @@ struct pawli_conn {
     int64_t unusable_ns; /* since when it is not ready, or its server has not replied; or 0 */
     bool attempt_failed; /* since then */
     size_t step;         /* the handshake step whose reply is next */
+    size_t run;          /* of the step that is being encoded or checked, from 0 */
     bool write_blocked;
     bool received_data;
     unsigned n_silent_closes; /* handshakes in a row that the peer closed without a reply */

@@ -27,6 +27,7 @@ static const struct row rows[] = {
     { "MASTERDOWN", PAWL_ENOTREADY, PAWLI_ERROR_REPLICA },
     { "CROSSSLOT", PAWL_ESERVER, PAWLI_ERROR_CROSSSLOT },
     { "ERR CROSSSLOT", PAWL_ESERVER, PAWLI_ERROR_CROSSSLOT },
+    { "ERR no server", PAWL_ENOTREADY, PAWLI_ERROR_OTHER }, /* predixy */
     { "WRONGPASS", PAWL_EAUTH, PAWLI_ERROR_OTHER },
     { "ERR invalid password", PAWL_EAUTH, PAWLI_ERROR_OTHER },
     { "ERR Client sent AUTH", PAWL_EAUTH, PAWLI_ERROR_OTHER },
@@ -72,6 +73,9 @@ static struct row classify(const char *text)
     if (strstr(text, " command called from ") != NULL ||
         strstr(text, "not allowed from script") != NULL)
         unlisted.result = PAWL_ENOPERM;
+    /* Each proxy has its own words for CROSSSLOT. */
+    if (strstr(text, "same slot") != NULL)
+        unlisted.kind = PAWLI_ERROR_CROSSSLOT;
     return unlisted;
 }
 
@@ -91,10 +95,11 @@ static bool raised_inside(const char *text)
            starts_with(text, "ERR Error compiling script");
 }
 
-/* Envoy or twemproxy forwarded the request and got no reply. */
+/* Envoy, twemproxy or predixy forwarded the request and got no reply. */
 static bool is_proxy_failure(const char *text)
 {
-    return starts_with(text, "upstream ") || starts_with(text, "ERR Connection ");
+    return starts_with(text, "upstream ") || starts_with(text, "ERR Connection ") ||
+           starts_with(text, "ERR server connection");
 }
 
 int pawli_redis_error(const char *text)
@@ -110,6 +115,8 @@ const char *pawli_redis_error_hint(const char *text)
 {
     if (starts_with(text, "ERR bad lua script"))
         return " (on Alibaba Cloud, set the parameter script_check_enable to 0)";
+    if (strstr(text, "recovery_period needs") != NULL)
+        return " (if the service cannot provide that, set recovery_period=0)";
     /* The scripts check the type of the lock key, so this error is about an auxiliary key. */
     return starts_with(text, "WRONGTYPE")
                ? " (an internal pawl:* key has the wrong type: delete it)"

@@ -160,6 +160,7 @@ void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int
         finish_release(hold);
         return;
     }
+    pawli_wait_queue_record_turn(hold);
     hold->give_up_ns = expiry_ns;
     hold->timer.fire = on_retry_timer;
     pawli_list_append(&pawli_redis_store_of(store)->releasing, &hold->link);

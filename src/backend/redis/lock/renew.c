@@ -270,12 +270,14 @@ int pawli_redis_renew(struct pawli_store *base, struct pawli_renewal *renewal)
 {
     struct pawli_redis_store *store = pawli_redis_store_of(base);
     struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
-    bool by_slot = pawli_node_one_slot(pawli_redis_node_of(hold));
+    const struct pawli_node *node = pawli_redis_node_of(hold);
+    size_t n_max = node->server.is_sharded ? 1 : BATCH_MAX;
+    bool by_slot = pawli_node_one_slot(node);
     struct pawli_renewal_batch **open =
         &store->batches[by_slot ? hold->key->slot % PAWLI_OPEN_BATCHES : 0];
 
     if (*open != NULL &&
-        ((*open)->n == BATCH_MAX || (by_slot && (*open)->items[0].key->slot != hold->key->slot)))
+        ((*open)->n >= n_max || (by_slot && (*open)->items[0].key->slot != hold->key->slot)))
         send_batch(store, open, PAWLI_OP_RENEW);
     return add_renewal(open, renewal);
 }

@@ -18,6 +18,7 @@
 #include "util/timers.h"
 
 #define PAWLI_OPEN_BATCHES 16
+#define PAWLI_USUAL_TURNS 256
 
 struct pawli_redis_store {
     struct pawli_store base;
@@ -42,6 +43,8 @@ struct pawli_redis_store {
     /* pawli_redis_wake_waiters(). store.c calls it through this pointer, because acquire.c calls
      * store.c, and files must not form a cycle. */
     void (*wake_waiters)(struct pawli_redis_store *store, const struct pawli_request *req);
+    /* See poll_pace.h. Indexed by hash slot, so locks can share an entry. */
+    int64_t usual_turns_ns[PAWLI_USUAL_TURNS];
     /* The highest fencing token seen in each slot. Requests carry it as a minimum, so that tokens
      * keep increasing after the server loses its data. */
     uint64_t highest_tokens[PAWLI_SLOTS];

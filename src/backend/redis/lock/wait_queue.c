@@ -6,7 +6,10 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <pawl.h>
+
 #include "backend/redis/conn/subscriber.h"
+#include "backend/redis/lock/poll_pace.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/protocol/format.h"
@@ -26,6 +29,8 @@
 #define COVERED_MIN 64
 #define COVERED_MAX 256
 #define MANY_QUEUES 1000 /* above this, heartbeats are sent half as often */
+/* Limits a client that polls many locks to 5,000 polls per second. */
+#define POLL_SPACING_NS (200 * PAWLI_NS_PER_US)
 
 /* This client's waiters for one lock. Once it is empty, it only awaits its heartbeat's reply. */
 struct pawli_wait_queue {
@@ -35,6 +40,7 @@ struct pawli_wait_queue {
     struct pawli_list waiters;
     struct pawli_timer timer;
     int64_t period_ns;
+    struct pawli_poll_pace pace; /* of the first waiter, if this client polls */
     struct pawli_request heartbeat;
     /* NULL unless the heartbeat is in flight. A waiter may leave before the reply, so each item
      * has a reference to its hold. */
@@ -113,9 +119,25 @@ static struct pawli_redis_hold *waiter_at(struct pawli_list *link)
     return PAWLI_CONTAINER(link, struct pawli_redis_hold, queue_link);
 }
 
-/* reply is the latest one about this lock, or NULL. */
-static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawli_reply *reply)
+static int64_t *usual_turn_of(const struct pawli_redis_hold *hold)
 {
+    return &hold->store->usual_turns_ns[hold->key->slot % PAWLI_USUAL_TURNS];
+}
+
+static int64_t poll_delay_ns(struct pawli_wait_queue *queue, const struct pawli_request *req)
+{
+    const struct pawli_redis_hold *first = waiter_at(queue->waiters.next);
+    int64_t now_ns = pawli_boot_ns();
+    int64_t delay_ns = pawli_poll_delay_ns(&queue->pace, &req->reply.position,
+                                           *usual_turn_of(first), now_ns - req->sent_ns, now_ns);
+
+    return MAX(delay_ns, (int64_t)queue->store->queues.n * POLL_SPACING_NS);
+}
+
+/* req has the latest reply about this lock, or is NULL. */
+static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawli_request *req)
+{
+    const struct pawli_reply *reply = req != NULL ? &req->reply : NULL;
     struct pawli_redis_store *store = queue->store;
     int64_t delay_ns = queue->period_ns;
 
@@ -124,6 +146,11 @@ static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawl
     if (store->queues.n > MANY_QUEUES && delay_ns == HEARTBEAT_NS)
         delay_ns *= 2;
     delay_ns -= (int64_t)pawli_jitter(&store->jitter_seed, (uint64_t)delay_ns / 5 + 1);
+    if (reply != NULL && reply->position.is_known) {
+        int64_t poll_ns = poll_delay_ns(queue, req);
+
+        delay_ns = MIN(delay_ns, poll_ns);
+    }
     /* No script runs when a lock expires, so nobody hands it off. The client of the first waiter
      * therefore sends a heartbeat right after the expiry. */
     if (reply != NULL && reply->head && reply->ttl_ms >= 0 &&
@@ -179,9 +206,19 @@ static void on_heartbeat_reply(struct pawli_request *req)
         return;
     }
     queue->last_error = req->reply.code;
-    schedule_heartbeat(queue, &req->reply);
+    schedule_heartbeat(queue, req);
     if (queue->repeat && !store->closing)
         send_heartbeat(queue);
+}
+
+/* A waiter may have queued under the polling name just before its client subscribed. The server
+ * keeps a free lock for it until a heartbeat with that name arrives. */
+static const char *heartbeat_name(const struct pawli_redis_hold *first,
+                                  const struct pawli_node *node)
+{
+    const char *name = first->waiter.subscriber;
+
+    return name != NULL && name[0] == PAWLI_POLLING_PREFIX[0] ? name : node->subscriber_name;
 }
 
 static void send_heartbeat(struct pawli_wait_queue *queue)
@@ -210,7 +247,7 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
     queue->heartbeat_started_ns = pawli_boot_ns();
     queue->heartbeat = (struct pawli_request){ .op = PAWLI_OP_HEARTBEAT,
                                                .key = waiter_at(link)->key,
-                                               .subscriber = node->subscriber_name,
+                                               .subscriber = heartbeat_name(waiter_at(link), node),
                                                .heartbeat = { queue->items, n },
                                                .done = on_heartbeat_reply };
     for (size_t i = 0; i < n; i++, link = link->next) {
@@ -287,8 +324,6 @@ bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on
         subscribe_to_slot(hold);
     }
     queue->period_ns = MIN(queue->period_ns, hold->base.lease_ms * PAWLI_NS_PER_MS / 4);
-    if (pawli_list_empty(&queue->waiters))
-        schedule_heartbeat(queue, &hold->req.reply);
     /* The server grants in the order of the tickets, and a heartbeat covers only the first waiters
      * of this list. In another order, it could miss a grant. */
     next = &queue->waiters;
@@ -296,6 +331,8 @@ bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on
         next = next->prev;
     hold->queue = queue;
     pawli_list_append(next, &hold->queue_link);
+    if (queue->waiters.next == queue->waiters.prev)
+        schedule_heartbeat(queue, &hold->req);
     return true;
 }
 
@@ -306,6 +343,8 @@ void pawli_wait_queue_leave(struct pawli_redis_hold *hold)
     if (queue == NULL)
         return;
     hold->queue = NULL;
+    if (queue->waiters.next == &hold->queue_link)
+        queue->pace = (struct pawli_poll_pace){ 0 };
     pawli_list_remove(&hold->queue_link);
     if (!pawli_list_empty(&queue->waiters))
         return;
@@ -335,12 +374,28 @@ struct pawli_redis_hold *pawli_wait_queue_first(struct pawli_redis_store *store,
     return queue != NULL ? waiter_at(queue->waiters.next) : NULL;
 }
 
+void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold)
+{
+    const struct pawli_node *node;
+    int64_t turn_ns;
+
+    /* Only a hold that has waited is typical of a contended lock. Readers do not take turns. */
+    if (hold->ticket == 0 || hold->canceled || hold->base.mode == PAWL_MODE_SHARED)
+        return;
+    node = pawli_redis_node_of(hold);
+    if (node->subscription != PAWLI_SUBSCRIPTION_POLLING)
+        return;
+    turn_ns = pawli_boot_ns() - hold->granted_ns + node->pipeline.round_trip_ns;
+    *usual_turn_of(hold) =
+        pawli_poll_usual_turn_ns(*usual_turn_of(hold), turn_ns / MAX(hold->base.limit, 1));
+}
+
 void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key)
 {
     struct pawli_redis_hold *first = pawli_wait_queue_first(store, key);
 
     /* Without Pub/Sub, only a heartbeat finds out whether the release admitted the waiters. */
-    if (first != NULL && pawli_redis_node_of(first)->subscription == PAWLI_SUBSCRIPTION_REFUSED)
+    if (first != NULL && pawli_redis_node_of(first)->subscription == PAWLI_SUBSCRIPTION_POLLING)
         send_heartbeat(first->queue);
 }
 

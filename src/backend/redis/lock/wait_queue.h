@@ -51,6 +51,8 @@ int64_t pawli_wait_queue_pending_since_ns(const struct pawli_wait_queue *queue);
 /* Returns the error of the last heartbeat, or 0. */
 int pawli_wait_queue_error(const struct pawli_wait_queue *queue);
 
+/* Call when the work under a hold has ended. A client that polls learns how long turns take. */
+void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold);
 /* Call after this client has released a hold of the lock @key. */
 void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key);
 /* Call for each acquiring hold after a reconnect, in which messages may have been lost. The first

@@ -271,6 +271,21 @@ static int check_permitted(struct pawli_conn *conn, const redisReply *reply)
     return strstr(reply->str, "unknown command") != NULL ? PAWL_ENOPERM : code;
 }
 
+/* Some proxies reply to WAIT with the number that was requested. Redis replies with a count. */
+static int encode_echo_probe(struct pawli_conn *conn)
+{
+    return pawli_command_append(&conn->out, 3, (const char *[]){ "WAIT", "-1", "1" });
+}
+
+static int check_not_echoed(struct pawli_conn *conn, const redisReply *reply)
+{
+    if (reply->type != REDIS_REPLY_INTEGER || reply->integer >= 0)
+        return 0;
+    return pawli_conn_error(
+        conn, PAWL_ENOPERM,
+        "a proxy replies to WAIT without asking the replicas; connect to the primary, or remove replica_acks");
+}
+
 bool pawli_barrier_is_denied(const struct pawli_barrier *barrier)
 {
     return barrier->acks != 0 && barrier->conn.status == PAWL_ENOPERM;
@@ -304,15 +319,13 @@ static void on_identify_failure(struct pawli_pipeline_call *call, int code)
     PAWLI_CONTAINER(call, struct pawli_barrier, identify)->replid[0] = '\0';
 }
 
-void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster)
+void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster, int64_t acks)
 {
-    const struct pawli_conn_config *config = barrier->conn.config;
-
     fail_all(barrier);
     if (barrier->commands->conn.state != PAWLI_CONN_READY)
         return;
     barrier->cluster = cluster;
-    barrier->acks = config->replica_acks;
+    barrier->acks = acks;
     if (barrier->acks == 0)
         return;
     reconnect(&barrier->conn);
@@ -325,6 +338,7 @@ void pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *co
     static const struct pawli_handshake_step steps[] = {
         { .command = "INFO", .argument = "replication", .check = check_permitted },
         { .encode = encode_wait_probe, .check = check_permitted },
+        { .encode = encode_echo_probe, .check = check_not_echoed },
     };
 
     barrier->commands = commands;

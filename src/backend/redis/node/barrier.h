@@ -46,7 +46,7 @@ void pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *co
 /* Fails the delayed requests through the pipeline, so destroy that afterwards. */
 void pawli_barrier_destroy(struct pawli_barrier *barrier);
 /* Call on each state change of the pipeline, before anything is sent on it. */
-void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster);
+void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster, int64_t acks);
 /* Tests whether the server refuses the barrier's commands, so that no grant can be confirmed. */
 bool pawli_barrier_is_denied(const struct pawli_barrier *barrier);
 /* Explains why replies are delayed or failed; "" if they are not. */

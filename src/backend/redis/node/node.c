@@ -10,6 +10,7 @@
 
 #include <pawl.h>
 
+#include "backend/admin.h"
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/conn/pipeline.h"
@@ -52,12 +53,19 @@
 /* A release can be resent as a script, and then for NOSCRIPT. */
 #define RESENT_REORDERED_AGAIN 32u
 
+static const char recovery_behind_proxy[] = N_(
+    "recovery_period does not work through this sharding proxy; connect to the cluster's nodes or to an instance without shards, or set recovery_period=0 and use fencing tokens");
+
+static void set_subscription(struct pawli_node *node, enum pawli_subscription subscription);
+
 static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sent_ns,
                          bool is_new_process)
 {
     int64_t jump_ms = pawli_server_clock_observe(&node->clock, server_us, sent_ns, pawli_boot_ns());
 
-    if (jump_ms == 0)
+    /* Each shard has its own clock. If a difference between two counted as a jump, it would renew
+     * all leases, and their replies would show the next jump. */
+    if (jump_ms == 0 || node->server.is_sharded)
         return;
     pawli_conn_log(&node->pipeline.conn, PAWL_LOG_WARN,
                    "the server's clock moved by %lld ms relative to the local clock",
@@ -81,9 +89,8 @@ void pawli_node_confirm(struct pawli_node *node, struct pawli_instant proof, int
 bool pawli_node_may_be_process(const struct pawli_node *node, const char *run_id)
 {
     const struct pawli_preflight *server = &node->server;
-    const char *own_id = server->run_id[0] == '\0' && server->n_shard_replies > 0
-                             ? server->shard_run_id
-                             : server->run_id;
+    const char *own_id =
+        server->run_id[0] != '\0' ? server->run_id : server->shards.servers[0].run_id;
 
     return run_id[0] == '\0' || own_id[0] == '\0' || strcmp(run_id, own_id) == 0;
 }
@@ -113,6 +120,47 @@ static bool may_send(const struct pawli_node *node, const struct pawli_request *
            (tenure->until_ns != 0 && pawli_node_may_be_process(node, tenure->run_id));
 }
 
+/* ---- Options that a proxy defeats ---- */
+
+/* Each shard needs its own marker. The scripts can find a place for it only in a real cluster. */
+const char *pawli_node_recovery_obstacle(const struct pawli_node *node)
+{
+    if (!node->config->is_cluster)
+        return node->server.is_sharded ? recovery_behind_proxy : NULL;
+    if (node->server.shards.are_standalone)
+        return N_(
+            "recovery_period does not work on this service, which only imitates Redis Cluster; use an instance without shards, or set recovery_period=0 and use fencing tokens");
+    return NULL;
+}
+
+const char *pawli_node_acks_obstacle(const struct pawli_node *node)
+{
+    if (node->server.is_sharded)
+        return N_(
+            "replica_acks does not work through a sharding proxy, because WAIT may reach another shard; connect to the cluster's nodes or to an instance without shards, or remove replica_acks");
+    return NULL;
+}
+
+/* Explains why a request cannot have the protection that the URL asks for, or returns NULL. */
+static const char *find_obstacle(const struct pawli_node *node, const struct pawli_request *req)
+{
+    if (req->recovery != NULL && pawli_node_recovery_obstacle(node) != NULL)
+        return pawli_node_recovery_obstacle(node);
+    return node->config->replica_acks > 0 ? pawli_node_acks_obstacle(node) : NULL;
+}
+
+/* A proxy can appear while locks are held. Their holders may finish, but no new work may start
+ * unprotected. Returns false if the request must be refused. */
+static bool adapt_to_obstacle(const struct pawli_node *node, struct pawli_request *req)
+{
+    if (pawli_request_may_grant(req) && req->op != PAWLI_OP_RENEW && req->op != PAWLI_OP_EXTEND)
+        return false;
+    req->subscriber = NULL; /* so that the reply to a release hands the lock to nobody */
+    if (pawli_node_recovery_obstacle(node) != NULL)
+        req->recovery = NULL;
+    return true;
+}
+
 /* ---- Requests ---- */
 
 /* The lease that the application chose in this request, or 0. */
@@ -140,6 +188,8 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
      * may have been submitted before that. So the period is read only now. */
     if (req->recovery != NULL && req->recovery->period_ms == 0)
         req->recovery = NULL;
+    if (find_obstacle(node, req) != NULL && !adapt_to_obstacle(node, req))
+        return PAWL_ENOTSUP;
     if (req->recovery != NULL && req->recovery->follows_store &&
         chosen_lease_ms(req) > req->recovery->period_ms)
         return PAWL_ERANGE;
@@ -170,6 +220,10 @@ static void on_request_failure(struct pawli_pipeline_call *call, int code)
     char detail[PAWLI_REDIS_DETAIL];
 
     req->reply = (struct pawli_reply){ .code = code };
+    if (code == PAWL_ENOTSUP && pawli_node_is_up(node) && find_obstacle(node, req) != NULL) {
+        complete(req, find_obstacle(node, req));
+        return;
+    }
     if (code == PAWL_ERANGE) {
         (void)snprintf(detail, sizeof detail,
                        "a lease of %lld ms exceeds the store's recovery period; add "
@@ -222,6 +276,10 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     enum pawli_error_action action = PAWLI_ACTION_RECONNECT;
     int code = kind == PAWLI_ERROR_REPLICA ? PAWL_EREADONLY : req->reply.code;
 
+    /* A proxy has its own words for a shard that did not reply, so the script may have run. */
+    if (node->server.is_sharded && code == PAWL_ESERVER && kind == PAWLI_ERROR_OTHER &&
+        req->server_us == 0)
+        code = req->reply.code = PAWL_EINDETERMINATE;
     if (kind == PAWLI_ERROR_CROSSSLOT)
         node->saw_crossslot = true;
     if ((kind == PAWLI_ERROR_NOSCRIPT && resend_after_noscript(node, req)) ||
@@ -232,7 +290,7 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     }
     if (kind == PAWLI_ERROR_CROSSSLOT && req->recovery != NULL) {
         req->reply.code = PAWL_ENOTSUP;
-        detail = PAWLI_RECOVERY_UNSUPPORTED;
+        detail = recovery_behind_proxy;
     }
     if (kind != PAWLI_ERROR_NOAUTH)
         action = node->hook.decide(node->hook.arg, node, req, kind);
@@ -260,6 +318,19 @@ static bool met_recovery(const struct pawli_request *req)
             pawli_redis_error_kind(error) == PAWLI_ERROR_TRYAGAIN);
 }
 
+/* A proxy that the handshake has not recognized may keep the subscription to itself, or put it on
+ * another server. Each handoff would then drop this client's waiters as dead. If the subscriber has
+ * only lost its connection, the polling ends when it has subscribed again. */
+static void poll_if_unheard(struct pawli_node *node, const struct pawli_request *req)
+{
+    if (!req->reply.is_unsubscribed || node->subscription != PAWLI_SUBSCRIPTION_ACTIVE ||
+        req->sent_ns < node->subscription_ns)
+        return;
+    pawli_conn_log(&node->pipeline.conn, PAWL_LOG_WARN,
+                   "the server does not see this client's subscription; waiters will poll");
+    set_subscription(node, PAWLI_SUBSCRIPTION_POLLING);
+}
+
 static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
                            const redisReply *reply)
 {
@@ -278,6 +349,7 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
         pawli_handover_try(&node->handover, req->key->slot);
     if (req->reply.server_error != NULL)
         return on_server_error(node, req, detail);
+    poll_if_unheard(node, req);
     /* After a step of the server's clock, a request can be late only by the old estimate of that
      * clock. This reply has corrected the estimate, so a second try can succeed. */
     if (req->reply.code == PAWL_EDEADLINE && resend_once(req, RESENT_DEADLINE))
@@ -377,9 +449,13 @@ bool pawli_request_withdraw(struct pawli_request *req)
 
 static void set_subscription(struct pawli_node *node, enum pawli_subscription subscription)
 {
+    /* A subscription is on one shard. The scripts on the others would take this client for dead. */
+    if (node->server.is_sharded)
+        subscription = PAWLI_SUBSCRIPTION_POLLING;
     if (node->subscription == subscription)
         return;
     node->subscription = subscription;
+    node->subscription_ns = pawli_boot_ns();
     if (subscription != PAWLI_SUBSCRIPTION_PENDING)
         node->subscriber_name =
             subscription == PAWLI_SUBSCRIPTION_ACTIVE ? node->channel : node->config->polling_name;
@@ -426,7 +502,7 @@ static int on_subscriber_error(struct pawli_subscriber *subscriber, const redisR
     if (code != PAWL_ENOPERM && code != PAWL_ESERVER)
         return code;
     pawli_conn_log(conn, PAWL_LOG_WARN, "%s; waiters will poll", conn->reason);
-    set_subscription(node, PAWLI_SUBSCRIPTION_REFUSED);
+    set_subscription(node, PAWLI_SUBSCRIPTION_POLLING);
     return 0;
 }
 
@@ -438,9 +514,13 @@ static void move_subscriber(struct pawli_node *node)
     bool same_server = run_id[0] != '\0' && strcmp(run_id, node->previous_run_id) == 0;
 
     memcpy(node->previous_run_id, run_id, sizeof node->previous_run_id);
-    if (node->subscription != PAWLI_SUBSCRIPTION_UNUSED &&
-        !(same_server && node->subscriber.conn.state == PAWLI_CONN_READY &&
-          !pawli_conn_needs_auth(&node->subscriber.conn)))
+    if (node->subscription == PAWLI_SUBSCRIPTION_UNUSED)
+        return;
+    if (node->server.is_sharded)
+        set_subscription(node, PAWLI_SUBSCRIPTION_POLLING);
+    else if (!(same_server && node->subscription != PAWLI_SUBSCRIPTION_POLLING &&
+               node->subscriber.conn.state == PAWLI_CONN_READY &&
+               !pawli_conn_needs_auth(&node->subscriber.conn)))
         pawli_conn_retarget(&node->subscriber.conn, &node->pipeline.conn.dialer.endpoint);
 }
 
@@ -457,8 +537,13 @@ const char *pawli_node_subscriber(struct pawli_node *node)
                        node->config->is_cluster ? PAWLI_SHARDED_SUFFIX : "");
     if (node->subscription == PAWLI_SUBSCRIPTION_UNUSED && name[0] != '\0') {
         node->channel = name + 1;
-        node->subscription = PAWLI_SUBSCRIPTION_PENDING;
-        pawli_conn_start(&node->subscriber.conn);
+        if (node->server.is_sharded) {
+            node->subscription = PAWLI_SUBSCRIPTION_POLLING;
+            node->subscriber_name = name;
+        } else {
+            node->subscription = PAWLI_SUBSCRIPTION_PENDING;
+            pawli_conn_start(&node->subscriber.conn);
+        }
     }
     return pawli_node_is_subscribed(node) ? node->subscriber_name : NULL;
 }
@@ -466,7 +551,7 @@ const char *pawli_node_subscriber(struct pawli_node *node)
 bool pawli_node_is_subscribed(const struct pawli_node *node)
 {
     return node->subscription == PAWLI_SUBSCRIPTION_ACTIVE ||
-           node->subscription == PAWLI_SUBSCRIPTION_REFUSED;
+           node->subscription == PAWLI_SUBSCRIPTION_POLLING;
 }
 
 /* PUBLISH goes to every node of a cluster, and SPUBLISH only to one shard. The scripts use the
@@ -525,7 +610,8 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
 {
     struct pawli_node *node = PAWLI_CONTAINER(pipeline, struct pawli_node, pipeline);
 
-    pawli_barrier_reset(&node->barrier, node->server.cluster || node->config->is_cluster);
+    pawli_barrier_reset(&node->barrier, node->server.cluster || node->config->is_cluster,
+                        pawli_node_acks_obstacle(node) == NULL ? node->config->replica_acks : 0);
     if (code == 0) {
         node->config->n_connects++;
         node->resent_release_offset = 0;

@@ -44,7 +44,7 @@ enum pawli_subscription {
     PAWLI_SUBSCRIPTION_UNUSED,
     PAWLI_SUBSCRIPTION_PENDING,
     PAWLI_SUBSCRIPTION_ACTIVE,
-    PAWLI_SUBSCRIPTION_REFUSED
+    PAWLI_SUBSCRIPTION_POLLING /* SUBSCRIBE is refused, or the scripts would not see it */
 };
 
 struct pawli_node {
@@ -70,7 +70,8 @@ struct pawli_node {
 
     struct pawli_subscriber subscriber;
     enum pawli_subscription subscription;
-    const char *channel; /* points into config->polling_name */
+    int64_t subscription_ns; /* when that last changed */
+    const char *channel;     /* points into config->polling_name */
     /* The channel or the polling name, even while disconnected. NULL before the first wait. */
     const char *subscriber_name;
     uint8_t shard_channels[PAWLI_SLOTS / 8]; /* one bit for each subscribed slot */
@@ -85,7 +86,7 @@ void pawli_node_submit(struct pawli_node *node, struct pawli_request *req);
 bool pawli_request_withdraw(struct pawli_request *req);
 
 /* Returns the channel on which this client's waiters are notified, valid as long as the config. It
- * has a leading '~' if SUBSCRIBE is refused and waiters must poll. Returns NULL until the
+ * has a leading '~' if waiters must poll. Returns NULL until the
  * subscriber event reports the subscription, which the first call starts. */
 const char *pawli_node_subscriber(struct pawli_node *node);
 /* Tests whether pawli_node_subscriber() would return a name, without starting the subscription. */
@@ -99,6 +100,9 @@ int64_t pawli_node_server_us(const struct pawli_node *node, int64_t at_ns);
 int64_t pawli_node_latency_us(const struct pawli_node *node);
 /* Tests whether all keys of a request must be in the same hash slot. */
 bool pawli_node_one_slot(const struct pawli_node *node);
+/* These explain why the URL parameter cannot work on this node, or return NULL. Static strings. */
+const char *pawli_node_recovery_obstacle(const struct pawli_node *node);
+const char *pawli_node_acks_obstacle(const struct pawli_node *node);
 bool pawli_node_is_up(const struct pawli_node *node);
 /* Explains why the node is not connected or not confirmed, or waits for replicas; otherwise "". */
 const char *pawli_node_detail(const struct pawli_node *node);

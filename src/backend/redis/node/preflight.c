@@ -13,13 +13,12 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/conn/resp.h"
-#include "backend/redis/protocol/keys.h"
+#include "backend/redis/node/shards.h"
 #include "backend/redis/protocol/operations.h"
 #include "util/printable.h"
 
 #define FAILOVER_VERSION_MIN 6 /* for Sentinel and Cluster */
 #define TIME_MAX_US (INT64_MAX / 2)
-#define SHARD_PROBES 16 /* the chance to miss the second of two servers is 1 in 32,768 */
 
 static int this_is_a_sentinel(struct pawli_conn *conn)
 {
@@ -43,8 +42,9 @@ static int read_time(struct pawli_conn *conn, const redisReply *reply)
         seconds > 0 && seconds < TIME_MAX_US / 1000000 && micros >= 0 && micros < 1000000
             ? seconds * 1000000 + micros
             : 0;
-    result->n_shard_replies = 0;
+    result->shards = (struct pawli_shards){ 0 };
     result->cluster = false;
+    result->probe_error = 0;
     return 0;
 }
 
@@ -111,10 +111,28 @@ static int check_hello(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
+/* Proxies and compatible servers report any version, so for a single server the probe decides.
+ * No probe can show how a server behaves in a failover. */
+static bool is_too_old_for_failover(const struct pawli_preflight *result)
+{
+    return result->version[0] != '\0' && strtol(result->version, NULL, 10) < FAILOVER_VERSION_MIN;
+}
+
+static int check_failover_version(struct pawli_conn *conn, const struct pawli_preflight *result)
+{
+    char text[PAWLI_PRINTABLE_LEN];
+
+    if (!is_too_old_for_failover(result))
+        return 0;
+    return pawli_conn_error(
+        conn, PAWL_EVERSION,
+        "the server has version %s; Sentinel and Cluster need Redis 6.0 or later, or Valkey",
+        pawli_printable(result->version, strlen(result->version), text));
+}
+
 static int check_server(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
-    char text[PAWLI_PRINTABLE_LEN];
     char value[32];
 
     if (reply->type == REDIS_REPLY_ERROR)
@@ -135,16 +153,10 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
         return pawli_conn_error(
             conn, PAWL_ENOTSUP,
             "Garnet is not supported: its scripts are not atomic by default, so two clients could get the same lock");
-    /* Proxies and compatible servers report any version, so for a single server the probe decides.
-     * No probe can show how a server behaves in a failover. */
     pawli_info_field(reply, "redis_version:", result->version, sizeof result->version);
-    if (!(conn->config->is_sentinel || conn->config->is_cluster || result->reports_cluster) ||
-        result->version[0] == '\0' || strtol(result->version, NULL, 10) >= FAILOVER_VERSION_MIN)
-        return 0;
-    return pawli_conn_error(
-        conn, PAWL_EVERSION,
-        "the server has version %s; Sentinel and Cluster need Redis 6.0 or later, or Valkey",
-        pawli_printable(result->version, strlen(result->version), text));
+    return conn->config->is_sentinel || conn->config->is_cluster
+               ? check_failover_version(conn, result)
+               : 0;
 }
 
 /* Reads the default sections of INFO. A server that refuses it is used without these checks. */
@@ -234,9 +246,12 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
     kind = pawli_redis_error_kind(error->str);
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWL_ENOTPRIMARY;
-    if (kind == PAWLI_ERROR_BUSY || pawl_result_class(code) == PAWL_CLASS_DENIED ||
-        result->time_us == 0)
+    if (kind == PAWLI_ERROR_BUSY || pawl_result_class(code) == PAWL_CLASS_DENIED)
         return code;
+    if (result->time_us == 0) {
+        result->probe_error = code;
+        return 0;
+    }
     if (kind == PAWLI_ERROR_MOVED || kind == PAWLI_ERROR_ASK) /* another shard has the probe key */
         return 0;
     /* Stay connected: at maxmemory, for example, renewals and releases still work. */
@@ -244,42 +259,82 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-/* Asks which server runs a script whose keys are in two hash slots. Each run has another first key.
- */
-static int encode_shard_probe(struct pawli_conn *conn)
+bool pawli_is_known_by_shard(const struct pawli_preflight *server)
 {
-    static const char script[] =
-        "local info = redis.pcall('INFO', 'server') "
-        "return type(info) == 'string' and string.match(info, 'run_id:(%w+)') or ''";
-    const char *prefix = conn->config->opts->prefix != NULL ? conn->config->opts->prefix : "";
-    char first[PAWL_NAME_MAX], second[PAWL_NAME_MAX];
-
-    (void)snprintf(first, sizeof first, "%s" PAWLI_QUEUE_STEM "{%zu}", prefix, conn->step);
-    (void)snprintf(second, sizeof second, "%s" PAWLI_QUEUE_STEM "{x}", prefix);
-    return pawli_command_append(&conn->out, 5,
-                                (const char *[]){ "EVAL", script, "2", first, second });
+    return server->is_sharded && server->shards.n_servers > 0;
 }
 
-/* A cluster, or a proxy that enforces hash slots, refuses these scripts. A proxy that routes by the
- * first key would run a script on a server that lacks its other keys. */
-static int check_shard_probe(struct pawli_conn *conn, const redisReply *reply)
+/* Decides whether the address is a single server, a node of a cluster, or a sharding proxy. */
+static int classify_address(struct pawli_conn *conn, struct pawli_preflight *result)
+{
+    const struct pawli_shards *shards = &result->shards;
+    bool in_cluster;
+
+    /* A proxy may pose as a cluster. If its shards really form one, the scripts can keep the
+     * recovery period of a cluster there. Otherwise the pose is of no use. */
+    result->cluster = result->reports_cluster && shards->has_refusals &&
+                      (shards->has_redirects || !shards->are_standalone);
+    /* A cluster of Redis 5 has no recovery period, but is usable through a proxy. */
+    if (result->cluster && is_too_old_for_failover(result)) {
+        result->cluster = false;
+        if (shards->n_servers < 2)
+            return check_failover_version(conn, result);
+    }
+    in_cluster = result->cluster || conn->config->is_cluster;
+    /* A proxy that enforces hash slots may hide its shards, or add some at any time. */
+    result->is_sharded = shards->n_servers > 1 || (shards->enforces_slots && !in_cluster);
+    if (pawli_is_known_by_shard(result))
+        memcpy(result->run_id, shards->servers[0].run_id, sizeof result->run_id);
+    conn->is_direct &= !result->is_sharded;
+    /* Without INFO, all servers look alike. A refused probe may have been for a failed shard. */
+    if (!in_cluster)
+        conn->is_direct &= shards->n_servers > 0 && !shards->has_refusals;
+    return 0;
+}
+
+/* Behind a proxy, a failed shard that has the key of probe.lua must not stop the other shards. */
+static int check_time_known(struct pawli_preflight *result)
+{
+    int64_t time_us = result->shards.time_us;
+
+    if (result->probe_error == 0 || !result->is_sharded || time_us <= 0 || time_us >= TIME_MAX_US)
+        return result->probe_error;
+    result->time_us = time_us;
+    return 0;
+}
+
+static int check_shard_search(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
+    int rc;
 
-    if (reply->type != REDIS_REPLY_STRING) {
-        result->cluster = result->reports_cluster;
+    pawli_shards_record(&result->shards, conn->run, reply);
+    if (conn->run < PAWLI_SHARD_PROBES - 1)
         return 0;
-    }
-    conn->is_direct &= reply->len > 0; /* without INFO, all servers look alike */
-    if (result->n_shard_replies++ == 0)
-        (void)snprintf(result->shard_run_id, sizeof result->shard_run_id, "%s", reply->str);
-    if (strncmp(result->shard_run_id, reply->str, sizeof result->shard_run_id - 1) != 0) {
-        result->cluster = false;
-        return pawli_conn_error(
-            conn, PAWL_ENOTSUP,
-            "a proxy, such as Envoy, spreads keys over several servers; connect to one server, or to a cluster directly");
-    }
-    return 0;
+    rc = classify_address(conn, result);
+    return rc < 0 ? rc : check_time_known(result);
+}
+
+static const struct pawli_shards *shards_of(const struct pawli_conn *conn)
+{
+    const struct pawli_preflight *result = conn->steps_arg;
+
+    return &result->shards;
+}
+
+static bool has_several_servers(const struct pawli_conn *conn)
+{
+    return shards_of(conn)->n_servers > 1;
+}
+
+static int encode_shard_repeat(struct pawli_conn *conn)
+{
+    return pawli_shards_encode_repeat(shards_of(conn), conn);
+}
+
+static int check_shard_repeat(struct pawli_conn *conn, const redisReply *reply)
+{
+    return pawli_shards_check_repeat(shards_of(conn), conn, reply);
 }
 
 static int check_member(struct pawli_conn *conn, const redisReply *reply)
@@ -290,7 +345,7 @@ static int check_member(struct pawli_conn *conn, const redisReply *reply)
 void pawli_preflight_install(struct pawli_conn *conn, struct pawli_conn *subscriber,
                              struct pawli_preflight *result)
 {
-    /* The first step is only for a cluster, and the last one only for other servers. */
+    /* The first step is only for a cluster. */
     static const struct pawli_handshake_step steps[] = {
         { .command = "CLUSTER", .argument = "SLOTS", .check = check_member },
         { .command = "TIME", .check = read_time },
@@ -299,11 +354,17 @@ void pawli_preflight_install(struct pawli_conn *conn, struct pawli_conn *subscri
         { .command = "INFO", .argument = "server", .check = check_server },
         { .command = "INFO", .check = check_settings },
         { .encode = encode_probe, .check = check_probe },
-        { .encode = encode_shard_probe, .check = check_shard_probe, .repeats = SHARD_PROBES - 1 },
+        { .encode = pawli_shards_encode_search,
+          .check = check_shard_search,
+          .repeats = PAWLI_SHARD_PROBES - 1 },
+        { .is_needed = has_several_servers,
+          .encode = encode_shard_repeat,
+          .check = check_shard_repeat,
+          .repeats = PAWLI_SHARD_PROBES - 1 },
     };
 
     conn->steps = conn->config->is_cluster ? steps : steps + 1;
-    conn->n_steps = sizeof steps / sizeof steps[0] - 1;
+    conn->n_steps = sizeof steps / sizeof steps[0] - (conn->config->is_cluster ? 0 : 1);
     conn->steps_arg = result;
     subscriber->steps = steps;
     subscriber->n_steps = conn->config->is_cluster ? 1 : 0;

@@ -11,6 +11,7 @@
 #include <hiredis/hiredis.h>
 
 #include "backend/redis/conn/connection.h"
+#include "backend/redis/node/shards.h"
 #include "backend/redis/protocol/format.h"
 
 /* Ends each warning about an unsafe server. */
@@ -28,15 +29,20 @@ struct pawli_preflight {
     bool reports_cluster;           /* Envoy reports that for any server */
     bool cluster;                   /* also valid after a failed handshake */
     int role_error;
+    int probe_error; /* counts unless another shard replies */
     bool has_replicas;
-    int n_shard_replies;
-    char shard_run_id[PAWLI_RUN_ID_SIZE];
+    struct pawli_shards shards;
+    bool is_sharded; /* a proxy sends each script to the shard of its first key */
 };
 
 /* Makes every handshake of @conn run the checks and fill in @result. That of @subscriber only
  * checks that a node is of the right cluster. Call it again when is_cluster changes. */
 void pawli_preflight_install(struct pawli_conn *conn, struct pawli_conn *subscriber,
                              struct pawli_preflight *result);
+
+/* Several proxies can serve the same shards, and each may report another run id. So run_id is that
+ * of the first shard instead, if this returns true. */
+bool pawli_is_known_by_shard(const struct pawli_preflight *server);
 
 /* Copies the value after @label in an INFO reply, or "" if there is none. */
 void pawli_info_field(const redisReply *info, const char *label, char *value, size_t size);

@@ -31,6 +31,8 @@
 /* Waiter states in a heartbeat reply. */
 #define PAWLI_WAITER_QUEUED (-1)
 #define PAWLI_WAITER_ABSENT 0
+/* In a heartbeat reply: the server does not see the caller's subscription. */
+#define PAWLI_NOT_SUBSCRIBED (-1)
 
 /* Why a recovery period started. */
 #define PAWLI_RECOVERY_NO_MARKER 1 /* the deployment may be new */

@@ -443,7 +443,7 @@ enum element {
     PTTL, /* negative without an expiry or a key */
     LIFETIME,
     TICKET,
-    HEAD,
+    HEAD,    /* an array for a client that polls */
     FOREIGN, /* the PTTL of a key that is not a pawl lock; otherwise absent */
     RECOVERY_MS,
     NUMBER, /* only for an error message */
@@ -454,6 +454,7 @@ enum element {
 #define OP(name) (1u << PAWLI_OP_##name)
 #define ANY_OP (~0u)
 #define FIRST_ELEMENT 2
+#define PTTL_NO_KEY (-2)
 
 /* The valid array replies. */
 static const struct reply_format {
@@ -527,12 +528,26 @@ bool pawli_notification_parse(const char *text, size_t len, struct pawli_notific
     return true;
 }
 
+/* See describe_position in lua/lib/queue.lua. The lock's PTTL has been read. */
+static bool read_position(struct pawli_reply *out, const redisReply *item)
+{
+    if (!is_int(item, 0) || !is_int(item, 1) || int_at(item, 0) < 0 || int_at(item, 1) < 0)
+        return false;
+    out->head = int_at(item, 0) == 0;
+    out->position.is_known = true;
+    out->position.n_turns = MIN(int_at(item, 0), INT16_MAX) + (out->ttl_ms != PTTL_NO_KEY);
+    out->position.held_ms = MIN(int_at(item, 1), INT32_MAX);
+    return true;
+}
+
 /* Stores one element in @out. Returns whether it is valid. */
 static bool read_element(struct pawli_reply *out, enum element element, const redisReply *item)
 {
     bool is_text = element == NOTIFICATION || element == ERROR_TEXT;
     int64_t number = item->integer;
 
+    if (element == HEAD && item->type == REDIS_REPLY_ARRAY)
+        return read_position(out, item);
     if (item->type != (is_text ? REDIS_REPLY_STRING : REDIS_REPLY_INTEGER))
         return false;
     switch (element) {
@@ -547,7 +562,7 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
     case TTL:
     case PTTL:
         out->ttl_ms = number;
-        return number >= (element == TTL ? 0 : -2);
+        return number >= (element == TTL ? 0 : PTTL_NO_KEY);
     case LIFETIME:
         out->hard_deadline_ms = MIN(number, PAWLI_TOKEN_MAX / 1000);
         return number >= 0;
@@ -556,6 +571,7 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
         return number > 0;
     case HEAD:
         out->head = number == 1;
+        out->is_unsubscribed = number == PAWLI_NOT_SUBSCRIBED;
         return true;
     case FOREIGN:
         out->busy_detail = pawli_foreign_detail(number >= 0);

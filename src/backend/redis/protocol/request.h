@@ -122,14 +122,18 @@ struct pawli_tenure {
     char detail[PAWLI_REDIS_DETAIL];
 };
 
-#define PAWLI_RECOVERY_UNSUPPORTED                                                                 \
-    "recovery_period does not work through a sharding proxy; connect to the cluster's nodes"
-
 /* What a script reports to a waiter, in a reply or in a Pub/Sub message. */
 struct pawli_notification {
     char hold_id[PAWLI_ID_LEN + 1];
     uint64_t token;      /* of a handoff; 0: the waiter is next, and should send a heartbeat */
     bool has_full_lease; /* otherwise the grant is provisional */
+};
+
+/* Where the first waiter of a client that polls stands in the queue. */
+struct pawli_position {
+    bool is_known;
+    int64_t n_turns; /* the waiters before it, and one more if the lock is held */
+    int64_t held_ms; /* for how long the holder has had the lock; 0 if unknown */
 };
 
 struct pawli_reply {
@@ -142,7 +146,9 @@ struct pawli_reply {
     int count;
     int64_t recovery_ms; /* with ENOTREADY: the rest of a recovery period, or 0 */
     uint64_t ticket;
-    bool head;                    /* the first waiter belongs to this client */
+    bool head;            /* the first waiter belongs to this client */
+    bool is_unsubscribed; /* HEARTBEAT: the server does not see this client's subscription */
+    struct pawli_position position;
     const char *server_error;     /* the raw error text, or NULL; valid until done returns */
     const struct redisReply *raw; /* COMMAND: the reply, even an error; valid until done returns */
     struct pawli_notification handoff; /* to another waiter of this client, unless the token is 0 */

@@ -252,8 +252,10 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
     /* After a managed failover, the host name resolves to the new primary. */
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWLI_ACTION_RECONNECT;
-    if (!self->config.is_cluster || self->closing ||
-        pawl_result_class(req->reply.code) == PAWL_CLASS_INDETERMINATE)
+    /* A sharding proxy follows the redirects of a migration, but passes TRYAGAIN on. */
+    if (!self->config.is_cluster && !(node->server.is_sharded && kind == PAWLI_ERROR_TRYAGAIN))
+        return PAWLI_ACTION_FAIL;
+    if (self->closing || pawl_result_class(req->reply.code) == PAWL_CLASS_INDETERMINATE)
         return PAWLI_ACTION_FAIL;
     if (req->op == PAWLI_OP_REFRESH) { /* It is meant for this node, and needs one of its slots. */
         if (kind == PAWLI_ERROR_MOVED && cluster_node_for_key(&self->base, req->key) == node)

@@ -20,6 +20,7 @@
 #include "backend/redis/conn/resp.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
+#include "backend/redis/node/shards.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
@@ -126,21 +127,29 @@ static bool is_other_primary(const struct pawli_primary_watch *watch, const stru
 
 /* INFO has both the run id and the role. If the run id is unknown, the server has refused INFO, so
  * read the role from HELLO, which no ACL can deny. */
-static const char *const *role_query(const char *run_id)
+static const char *const *role_query(const struct pawli_primary_watch *watch, const char *run_id)
 {
     static const char *const info[] = { "INFO", "replication" }, *const hello[] = { "HELLO", "2" };
 
+    if (watch->compares_shards)
+        return watch->shard_query;
     return run_id[0] != '\0' ? info : hello;
+}
+
+static size_t role_query_len(const struct pawli_primary_watch *watch)
+{
+    return watch->compares_shards ? sizeof watch->shard_query / sizeof *watch->shard_query : 2;
 }
 
 static void poll_role(struct probe *probe)
 {
+    const struct pawli_primary_watch *watch = probe->host->watch;
     struct pawli_conn *conn = &probe->conn;
 
     if (!probe->open || conn->state != PAWLI_CONN_READY || conn->reply_deadline_ns != PAWLI_NEVER)
         return;
     /* If memory runs out, the missing reply causes a reconnect. */
-    (void)pawli_command_append(&conn->out, 2, role_query(probe->run_id));
+    (void)pawli_command_append(&conn->out, role_query_len(watch), role_query(watch, probe->run_id));
     pawli_conn_expect_reply(conn, pawli_boot_ns());
     pawli_conn_flush(conn);
 }
@@ -149,7 +158,8 @@ static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
 {
     struct probe *probe = PAWLI_CONTAINER(conn, struct probe, conn);
 
-    pawli_info_field(reply, "run_id:", probe->run_id, sizeof probe->run_id);
+    if (!probe->host->watch->compares_shards)
+        pawli_info_field(reply, "run_id:", probe->run_id, sizeof probe->run_id);
     return 0;
 }
 
@@ -163,10 +173,14 @@ static int read_role(struct pawli_conn *conn, const redisReply *reply)
     pawli_conn_expect_reply(conn, PAWLI_NEVER);
     wake_at(watch, 0);
     probe->pending = false;
-    if (reply->type != REDIS_REPLY_ERROR)
+    if (watch->compares_shards) {
+        pawli_shard_run_id(reply, probe->run_id);
+        probe->primary = reply->type != REDIS_REPLY_ERROR;
+    } else if (reply->type != REDIS_REPLY_ERROR) {
         probe->primary = pawli_reports_role(reply, true);
-    else if (pawli_redis_error_kind(reply->str) != PAWLI_ERROR_BUSY)
+    } else if (pawli_redis_error_kind(reply->str) != PAWLI_ERROR_BUSY) {
         probe->primary = true;
+    }
     /* The node may be dialing another host that does not reply. This one has just become the
      * primary, so do not wait for that timeout. */
     if (probe->primary && !was_primary && !pawli_node_is_up(watch->node) &&
@@ -354,13 +368,44 @@ static void apply_dialer_lookup(struct pawli_watched_host *host, const struct pa
 
 /* ---- Decisions ---- */
 
+/* Forgets what the probes have found, and makes them connect again. */
+static void restart_probes(struct pawli_primary_watch *watch)
+{
+    FOR_EACH_PROBE (probe, watch) {
+        set_open(probe, false);
+        probe->pending = true;
+        probe->primary = false;
+        probe->run_id[0] = '\0';
+    }
+    watch->settle_ns = pawli_boot_ns() + SETTLE_NS;
+}
+
+/* A shard can fail over while the connection to the proxy lasts. With its old run id, every other
+ * address would look like a second primary. Returns whether the run id has changed. */
+static bool update_shard_id(struct pawli_primary_watch *watch, const redisReply *reply)
+{
+    char run_id[PAWLI_RUN_ID_SIZE];
+
+    pawli_shard_run_id(reply, run_id);
+    if (run_id[0] == '\0' || strcmp(run_id, watch->node->server.run_id) == 0)
+        return false;
+    memcpy(watch->node->server.run_id, run_id, sizeof run_id);
+    restart_probes(watch);
+    wake_at(watch, 0);
+    return true;
+}
+
 static void on_role_checked(struct pawli_request *req)
 {
     struct pawli_primary_watch *watch =
         PAWLI_CONTAINER(req, struct pawli_primary_watch, role_check);
 
     watch->checking_role = false;
-    if (watch->node == NULL || req->reply.code != 0 || !watch->conflict)
+    if (watch->node == NULL || req->reply.code != 0)
+        return;
+    if (req->command.argv == watch->shard_query && update_shard_id(watch, req->reply.raw))
+        return;
+    if (!watch->conflict)
         return;
     if (pawli_reports_role(req->reply.raw, false))
         switch_to(watch->current);
@@ -379,7 +424,8 @@ static void check_own_role(struct pawli_primary_watch *watch)
     watch->checking_role = true;
     watch->role_check =
         (struct pawli_request){ .op = PAWLI_OP_COMMAND,
-                                .command = { role_query(watch->node->server.run_id), 2 },
+                                .command = { role_query(watch, watch->node->server.run_id),
+                                             role_query_len(watch) },
                                 .done = on_role_checked };
     pawli_node_submit(watch->node, &watch->role_check);
 }
@@ -515,6 +561,20 @@ static void on_timer(struct pawli_timer *timer)
     schedule(watch);
 }
 
+static void choose_role_query(struct pawli_primary_watch *watch)
+{
+    const struct pawli_preflight *server = &watch->node->server;
+    const char *query[] = { "EVAL", pawli_shard_script, "1", watch->shard_key };
+
+    if (!watch->compares_shards && !pawli_is_known_by_shard(server))
+        return;
+    watch->compares_shards = pawli_is_known_by_shard(server);
+    (void)pawli_shard_key(watch->topology->config->opts->prefix, server->shards.servers[0].probe,
+                          watch->shard_key);
+    memcpy(watch->shard_query, query, sizeof query);
+    restart_probes(watch);
+}
+
 void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
 {
     const struct pawli_dialer *dialer = &pawli_node_conn(watch->node)->dialer;
@@ -526,6 +586,7 @@ void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
         watch->redial_until_ns = PAWLI_NEVER;
         watch->address_len = dialer->address.len;
         watch->proof = (struct pawli_instant){ 0 };
+        choose_role_query(watch);
         apply_dialer_lookup(watch->current, dialer);
         /* The handshake may have turned the recovery period on, which needs frequent lookups. */
         if (is_name(watch->current->endpoint))
@@ -541,6 +602,8 @@ void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
 void pawli_primary_watch_sample(struct pawli_primary_watch *watch)
 {
     watch->balanced = false;
+    if (watch->compares_shards)
+        check_own_role(watch);
     for (int i = 0; i < SAMPLES && pawli_node_is_up(watch->node); i++)
         add_probe(watch->current, &pawli_node_conn(watch->node)->dialer.address, true);
     watch->settled = false;

@@ -10,6 +10,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <pawl.h>
+
 #include "backend/admin.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/protocol/request.h"
@@ -50,6 +52,11 @@ struct pawli_primary_watch {
     struct pawli_list probes;
     struct pawli_request role_check; /* on the node's own connection */
     bool checking_role;
+    /* The node is a sharding proxy. Another address is the same store if it sends shard_key to the
+     * same shard, so shard_query takes the place of the query for the role. */
+    bool compares_shards;
+    char shard_key[PAWL_NAME_MAX];
+    const char *shard_query[4];
     bool warned;                          /* of this conflict */
     struct pawli_instant lookups_started; /* the latest round */
     struct pawli_instant proof;           /* the name still led to the node's server then */

@@ -9,6 +9,7 @@
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: not reported)}
 --   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue,
 --    ttl_ms again if the key is not a pawl lock}
+--            A waiter that polls gets the result of describe_position instead of 0 or 1.
 --   {PAWL_ENOTHELD, now_us}   the hold id was canceled
 --   {PAWL_ENOTREADY, ...}     see check_recovery
 --   {PAWL_EMODE, now_us, the holders' mode, their limit}
@@ -56,7 +57,9 @@ local function acquire(index)
   local ticket = now_us + index - 1
 
   -- The common cases under contention.
-  local may_join = n_keys == 2 and subscriber ~= '' and old_ticket == '0' and latency_us == '0'
+  local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
+  local may_join = n_keys == 2 and subscriber ~= '' and old_ticket == '0' and latency_us == '0' and
+                   not polls
   if may_join and mode ~= SEMAPHORE_MODE then
     --@import is_held_by_another, enqueue_behind_others
     local score = index == 1 and now_text or string.format(INTEGER, ticket)
@@ -137,7 +140,13 @@ local function acquire(index)
   if subscriber == '' then return {PAWL_EBUSY, now_us, expiry_ms, ticket, 0, foreign_ttl_ms} end
   local was_empty, failure
   ticket, was_empty, failure = enqueue(context, entry, old_ticket + 0, latency_us + 0)
-  return failure or {QUEUED, now_us, expiry_ms, ticket, was_empty and 1 or 0, foreign_ttl_ms}
+  if failure then return failure end
+  local position = was_empty and 1 or 0
+  if polls then
+    --@import describe_position
+    position = describe_position(queue, ticket, record)
+  end
+  return {QUEUED, now_us, expiry_ms, ticket, position, foreign_ttl_ms}
 end
 
 if n_requests == 1 then return acquire(1) end

@@ -2,9 +2,11 @@
 -- Also hands off a lock that has expired, and gives provisional grants their full lease.
 --
 -- Replies:
---   {PAWL_OK, now_us, ttl_ms, 1 if the client must poll after ttl_ms, handoff notification,
+--   {PAWL_OK, now_us, ttl_ms, position, handoff notification,
 --    then for each waiter: WAITER_QUEUED, WAITER_ABSENT or {token, ttl_ms}}
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
+-- position is 1 if the client must send a heartbeat after ttl_ms, and otherwise 0. It can also be
+-- NOT_SUBSCRIBED. A client that polls gets the result of describe_position for its first waiter.
 local lock, queue, _, _, _, marker = unpack(KEYS)
 -- successor_id is the hold id of a waiter that was notified that it is next, or ''.
 local settings, subscriber, min_token, latency_us, successor_id = struct.unpack('sssss', ARGV[1])
@@ -50,6 +52,7 @@ if redis.call('EXISTS', queue) == 1 then
 end
 
 local states, notification = {}, context.notifications[1]
+local first_queued, has_dropped_waiter
 -- model: handoff/heartbeat
 for i, entry in ipairs(entries) do
   local waiter = parse_hold(entry)
@@ -66,14 +69,27 @@ for i, entry in ipairs(entries) do
     -- The owner got the lock through another request, so this waiter can re-enter.
     redis.call('ZREM', queue, entry)
   elseif redis.call('ZSCORE', queue, entry) then
-    states[i] = WAITER_QUEUED
+    states[i], first_queued = WAITER_QUEUED, first_queued or entry
     if waiter.id == successor_id then
       --@import record_successor
       record_successor(context, successor_id)
     end
+  else
+    has_dropped_waiter = true
   end
 end
 
 local ttl_ms = outcome == UNFINISHED and 0 or next_expiry_ms(record)
-local must_poll = outcome == UNFINISHED or is_next(context)
-return {PAWL_OK, now_us, ttl_ms, must_poll and 1 or 0, notification or '', unpack(states)}
+local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
+local position
+if has_dropped_waiter and not polls and redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] == 0 then
+  position = NOT_SUBSCRIBED
+elseif outcome == UNFINISHED then
+  position = 1
+elseif polls and first_queued then
+  --@import describe_position
+  position = describe_position(queue, redis.call('ZSCORE', queue, first_queued), record)
+else
+  position = is_next(context) and 1 or 0
+end
+return {PAWL_OK, now_us, ttl_ms, position, notification or '', unpack(states)}

@@ -58,6 +58,7 @@ end
 -- The grant is final whatever PUBLISH returns: subscribers on replicas and other cluster nodes
 -- receive the message uncounted. If PUBLISH is denied, the next heartbeat finds the grant.
 local function notify_waiter(subscriber, counter, notification)
+  if string.sub(subscriber, 1, 1) == POLLING_PREFIX then return end
   -- In a cluster, PUBLISH goes to every node. Prefer the client's shard channel for this slot,
   -- whose name ends with the counter's hash tag.
   if string.sub(subscriber, -1) == SHARDED_SUFFIX then
@@ -109,7 +110,7 @@ local function invite_successor(context, holder_subscriber)
   local entry = redis.call('ZRANGE', context.queue, '0', '0')[1]
   local ok, version, mode, subscriber, _, _, grant_field = pcall(struct.unpack, 'ssssss', entry)
   if not ok or version ~= FORMAT_VERSION or mode ~= EXCLUSIVE_MODE then return end
-  if subscriber == holder_subscriber or string.sub(subscriber, 1, 1) == POLLING_PREFIX then return end
+  if subscriber == holder_subscriber then return end
   --@import notify_waiter
   notify_waiter(subscriber, context.counter, string.sub(grant_field, 2) .. ' 0')
 end

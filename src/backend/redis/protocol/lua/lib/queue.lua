@@ -104,6 +104,13 @@ local function enqueue(context, entry, old_ticket, latency_us)
   return ticket, n_waiters == 0
 end
 
+-- What a client that polls needs to time its next heartbeat: the number of waiters before a ticket,
+-- and for how many ms the holder has had the lock (0: unknown).
+local function describe_position(queue, ticket, record)
+  local held_ms = record.plain and record.now_ms - record.plain.granted_ms or 0
+  return {redis.call('ZCOUNT', queue, '0', ticket - 1), math.max(held_ms, 0)}
+end
+
 -- Whether a lock has the plain record of another owner.
 local function is_held_by_another(lock, count_field)
   local fields = redis.pcall('HLEN', lock) == 2 and redis.call('HKEYS', lock)

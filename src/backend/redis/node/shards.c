@@ -1,0 +1,118 @@
+#include "backend/redis/node/shards.h"
+
+#include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <hiredis/hiredis.h>
+
+#include <pawl.h>
+
+#include "backend/redis/conn/connection.h"
+#include "backend/redis/conn/errors.h"
+#include "backend/redis/conn/resp.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "util/printable.h"
+
+#define SLOT_STEP 10125 /* the number of slots, divided by the golden ratio */
+
+const char pawli_shard_script[] =
+    "local info = redis.pcall('INFO', 'server') "
+    "if type(info) ~= 'string' then return '' end "
+    "local time = redis.call('TIME') "
+    "return (string.match(info, 'run_id:(%w+)') or '') .. ' ' .. "
+    "time[1] .. string.sub('00000' .. time[2], -6) .. "
+    "(string.find(info, '_mode:standalone', 1, true) and ' standalone' or '')";
+
+uint16_t pawli_shard_key(const char *prefix, size_t probe, char key[PAWL_NAME_MAX])
+{
+    uint16_t slot = (uint16_t)(probe * SLOT_STEP % PAWLI_SLOTS);
+
+    (void)snprintf(key, PAWL_NAME_MAX, "%s" PAWLI_QUEUE_STEM "{%.4s}", prefix != NULL ? prefix : "",
+                   pawli_slot_tags[slot]);
+    return slot;
+}
+
+void pawli_shard_run_id(const redisReply *reply, char run_id[PAWLI_RUN_ID_SIZE])
+{
+    const char *text = reply->type == REDIS_REPLY_STRING ? reply->str : "";
+
+    (void)snprintf(run_id, PAWLI_RUN_ID_SIZE, "%.*s", (int)strcspn(text, " "), text);
+}
+
+/* The unused argument differs in each run, in case a balancer hashes the whole command. */
+static int encode_probe(struct pawli_conn *conn, size_t probe)
+{
+    char key[PAWL_NAME_MAX];
+    const char *argv[] = { "EVAL", pawli_shard_script, "1", key, PAWLI_DECIMAL(conn->run) };
+
+    (void)pawli_shard_key(conn->config->opts->prefix, probe, key);
+    return pawli_command_append(&conn->out, 5, argv);
+}
+
+/* The last probe has keys in two hash slots. */
+int pawli_shards_encode_search(struct pawli_conn *conn)
+{
+    char first[PAWL_NAME_MAX], second[PAWL_NAME_MAX];
+    const char *argv[] = { "EVAL", pawli_shard_script, "2", first, second };
+
+    if (conn->run < PAWLI_SHARD_PROBES - 1)
+        return encode_probe(conn, conn->run);
+    (void)pawli_shard_key(conn->config->opts->prefix, conn->run, first);
+    (void)pawli_shard_key(conn->config->opts->prefix, 0, second);
+    return pawli_command_append(&conn->out, 5, argv);
+}
+
+void pawli_shards_record(struct pawli_shards *shards, size_t probe, const redisReply *reply)
+{
+    char run_id[PAWLI_RUN_ID_SIZE];
+
+    if (reply->type == REDIS_REPLY_ERROR) {
+        shards->has_refusals = true;
+        shards->has_redirects |= pawli_redis_error_kind(reply->str) == PAWLI_ERROR_MOVED;
+        shards->enforces_slots |= pawli_redis_error_kind(reply->str) == PAWLI_ERROR_CROSSSLOT;
+    }
+    pawli_shard_run_id(reply, run_id);
+    if (run_id[0] == '\0' || shards->n_servers == 2 ||
+        strcmp(run_id, shards->servers[0].run_id) == 0)
+        return;
+    shards->time_us = strtoll(reply->str + strcspn(reply->str, " "), NULL, 10);
+    shards->are_standalone |= strstr(reply->str, " standalone") != NULL;
+    memcpy(shards->servers[shards->n_servers].run_id, run_id, sizeof run_id);
+    shards->servers[shards->n_servers++].probe = probe;
+}
+
+/* The server that a run of the second round must reach. The order has no period, so a balancer
+ * that takes servers in turn cannot match it. */
+static size_t repeated_server(const struct pawli_conn *conn)
+{
+    static const unsigned char order[PAWLI_SHARD_PROBES] = { 0, 0, 1, 0, 1, 1, 1, 0,
+                                                             0, 0, 0, 1, 1, 0, 1, 1 };
+
+    return order[conn->run];
+}
+
+int pawli_shards_encode_repeat(const struct pawli_shards *shards, struct pawli_conn *conn)
+{
+    return encode_probe(conn, shards->servers[repeated_server(conn)].probe);
+}
+
+int pawli_shards_check_repeat(const struct pawli_shards *shards, struct pawli_conn *conn,
+                              const redisReply *reply)
+{
+    char run_id[PAWLI_RUN_ID_SIZE];
+
+    if (reply->type == REDIS_REPLY_ERROR) {
+        (void)pawli_conn_rejected(conn, "checking how the proxy routes keys", reply);
+        return PAWL_ENOTREADY;
+    }
+    pawli_shard_run_id(reply, run_id);
+    if (strcmp(run_id, shards->servers[repeated_server(conn)].run_id) == 0)
+        return 0;
+    return pawli_conn_error(
+        conn, PAWL_ENOTSUP,
+        "requests for one key reach different servers, so two clients could hold the same lock; connect to one primary, or to a proxy that routes by key");
+}
