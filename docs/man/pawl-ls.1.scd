@@ -13,6 +13,9 @@ pawl ls [OPTION...] [PATTERN]
 List the locks that match the glob PATTERN (default: all), longest held first.
 Locks of compatible clients, such as Redisson, are included. Listing does not block the store.
 
+Behind a sharding proxy, each shard is scanned. If that is not possible, a message on stderr says
+that the list may be incomplete. The exit code is still 0.
+
 # OPTIONS
 
 *--strings*
