@@ -11,11 +11,11 @@ import pytest
 import conformance_runner
 import envoy
 import native
+import sharding_proxy
 import stores
 from cases import BUILD, SOURCE
 from conformance_runner import is_outage, runs_alone
 from secure_server import secure_server
-from sharding_proxy import Shards
 from stores.etcd import Etcd
 from stores.postgresql import PostgreSQL
 
@@ -27,7 +27,7 @@ STORES["memory"] = conformance_runner.Memory
 STORES["etcd-proxy"] = functools.partial(Etcd, proxy=True)
 STORES["postgresql-pgbouncer"] = functools.partial(PostgreSQL, pooler=True)
 STORES["emulated-envoy"] = envoy.Redis
-STORES["emulated-shards"] = Shards
+STORES["emulated-shards"] = sharding_proxy.Redis
 
 ALL_CASES = sorted(native.list_cases([PROGRAM, "URL"]), key=runs_alone)
 SECURE_CASES = [case for case in ALL_CASES if case.startswith("secure_")]
@@ -65,7 +65,7 @@ def result_of(request):
                 return started[case].result()
             if is_outage(case) and not store.members:
                 pytest.skip("this store has no server to pause")
-            if case in CROWD_CASES and isinstance(store, (envoy.Redis, Shards)):
+            if case in CROWD_CASES and isinstance(store, (envoy.Redis, sharding_proxy.Redis)):
                 pytest.skip("the emulated proxy is too slow; see test_crowd_that_polls")
             wait(started.values())
             return run_case(store, case)

@@ -125,7 +125,7 @@ class ShardingProxy(socketserver.ThreadingTCPServer):
         super().server_close()
 
 
-class Shards(Store):
+class Redis(Store):
     """Three Redis servers behind the emulated proxy."""
 
     proxy = None

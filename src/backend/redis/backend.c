@@ -39,16 +39,18 @@ static void adopt_recovery_period(struct pawli_redis_store *store)
 {
     struct pawli_topology *topology = store->topology;
     int64_t period_ms = DEFAULT_RECOVERY_PERIOD_MS;
+    bool is_sharded = false;
 
     if (!topology->config->is_cluster) {
-        const struct pawli_preflight *server = &topology->ops->primary(topology, 0)->server;
-
-        /* No client of a sharding proxy has a period. A marker there may be from before the proxy.
-         */
-        period_ms = server->is_sharded ? 0 : server->recovery_period_ms;
+        period_ms = topology->ops->primary(topology, 0)->server.recovery_period_ms;
+        is_sharded = topology->ops->primary(topology, 0)->server.is_sharded;
     }
-    store->recovery.period_ms = MIN(period_ms, DEFAULT_RECOVERY_PERIOD_MS);
-    topology->has_recovery = period_ms > 0;
+    /* No client of a sharding proxy has a period. A marker there may be from before the proxy. */
+    if (is_sharded)
+        store->recovery.period_ms = 0;
+    else if (store->recovery.period_ms == 0)
+        store->recovery.period_ms = MIN(period_ms, DEFAULT_RECOVERY_PERIOD_MS);
+    topology->has_recovery = store->recovery.period_ms > 0;
 }
 
 static void warn_of_unsafe_failover(struct pawli_redis_store *store)
@@ -87,7 +89,7 @@ static void on_state(void *arg, int result, const char *detail)
 {
     struct pawli_redis_store *store = arg;
 
-    if (result == 0 && store->recovery.follows_store && store->recovery.period_ms == 0)
+    if (result == 0 && store->recovery.follows_store)
         adopt_recovery_period(store);
     if (result == 0 && store->recovery.period_ms == 0)
         warn_of_unsafe_failover(store);

@@ -11,7 +11,7 @@ from cases import await_true
 from pawl_cli import BUSY, pawl, try_lock
 from proxy import Proxy
 from resp import ReplyError
-from sharding_proxy import ShardingProxy, Shards
+from sharding_proxy import Redis, ShardingProxy
 from stores.cluster import Cluster
 from stores.redis import RedisServer
 
@@ -21,7 +21,7 @@ ONE_NAME_PER_SHARD = ["b", "c", "a"]
 
 @pytest.fixture
 def proxy():
-    with Shards() as store:
+    with Redis() as store:
         yield store.proxy
 
 
@@ -67,7 +67,11 @@ def test_waiter_polls_once_the_server_has_missed_its_subscription(proxy, actor, 
     assert_served_in_order(holder, waiter)
 
 
-def test_each_lock_reaches_its_own_shard(proxy, actor):
+@pytest.mark.parametrize("handshake_sees_one_shard", [False, True])
+def test_each_lock_reaches_its_own_shard(proxy, actor, handshake_sees_one_shard):
+    if handshake_sees_one_shard:
+        route = proxy.route
+        proxy.route = lambda key, n_shards: 0 if b"{" in key else route(key, n_shards)
     proxy.enforces_slots = False
     for name in ONE_NAME_PER_SHARD:
         try_lock(proxy, name, code=0)  # A batch is split after NOSCRIPT.
@@ -130,6 +134,14 @@ def test_new_client_uses_the_other_shards_while_one_is_down(proxy, failed):
     try_lock(proxy, ONE_NAME_PER_SHARD[failed - 1], code=0)
 
 
+@pytest.mark.parametrize("failed", range(2))
+def test_two_shards_are_detected_while_one_is_down(proxy, failed):
+    proxy.enforces_slots = False
+    del proxy.shards[2]
+    proxy.shards[failed].kill()
+    assert "sharding proxy" in try_lock(proxy.url + "?replica_acks=1", "ab"[failed]).err
+
+
 def test_unknown_error_of_a_proxy_leaves_no_lock_behind(proxy):
     errors = [ReplyError("ERR backend timed out")]
 
@@ -173,7 +185,7 @@ def test_holder_finishes_when_a_proxy_ends_the_recovery_period(proxy, actor):
     with Proxy(server.socket) as address:
         url = address.url + "?recovery_period=30s"
         pawl(url, "init", code=0)
-        client = actor(url)
+        client, follower = actor(url), actor(address.url)
         client.hold("h")
         client.acq("w")
         client.await_waiters(1)
@@ -183,6 +195,7 @@ def test_holder_finishes_when_a_proxy_ends_the_recovery_period(proxy, actor):
         assert client.got("w").result == "PAWL_ENOTSUP"
         await_true(lambda: server.calls("pexpireat") > n_renewals, "a renewal")
         assert client.holds("h") and client.release("h") == OK
+        follower.hold("h")  # It had only adopted the period.
 
 
 @pytest.mark.parametrize("is_replicated", [True, False])
@@ -270,6 +283,8 @@ def test_doctor_checks_each_shard_and_recommends_only_what_works(proxy):
         assert finding in text
     for advice in ("recovery_period", "replica_acks", "different primaries"):
         assert advice not in text
+    hide_info(proxy)
+    assert "cannot check that this proxy routes by key" in pawl(proxy, "doctor").text
 
 
 def test_ls_lists_all_shards_or_says_that_it_cannot(proxy):

@@ -832,10 +832,12 @@ static void check_other_shards(struct server *s, struct pawli_shard_walk *walk)
     }
     (void)snprintf(s->report->server, sizeof s->report->server, "%s", s->session.address);
     if (walk->n_found == 0)
-        pawli_report_unverified(s->report, "shards", "INFO (Lua)");
-    REPORT(s, INFO, "proxy", NULL,
-           N_("this is a sharding proxy, so waiters poll; shards found: %s"),
-           PAWLI_DECIMAL(walk->n_found));
+        REPORT(s, WARN, "proxy", N_("run pawl verify"),
+               N_("scripts cannot read INFO: cannot check that this proxy routes by key"));
+    else
+        REPORT(s, INFO, "proxy", NULL,
+               N_("this is a sharding proxy, so waiters poll; shards found: %s"),
+               PAWLI_DECIMAL(walk->n_found));
 }
 
 static void check_server(struct server *s)

@@ -281,11 +281,17 @@ static int classify_address(struct pawli_conn *conn, struct pawli_preflight *res
             return check_failover_version(conn, result);
     }
     in_cluster = result->cluster || conn->config->is_cluster;
-    /* A proxy that enforces hash slots may hide its shards, or add some at any time. */
-    result->is_sharded = shards->n_servers > 1 || (shards->enforces_slots && !in_cluster);
+    /* A proxy that enforces hash slots may hide its shards, or add some at any time. A failed shard
+     * makes errors and replies alternate, whereas an outage of a single server leaves one gap. */
+    result->is_sharded =
+        shards->n_servers > 1 || (!in_cluster && (shards->enforces_slots || shards->n_gaps > 1));
     if (pawli_is_known_by_shard(result))
         memcpy(result->run_id, shards->servers[0].run_id, sizeof result->run_id);
     conn->is_direct &= !result->is_sharded;
+    /* Only a proxy answers INFO without the run id of its server. It may have one shard now, and
+     * add another while this connection lasts. */
+    if (strlen(shards->servers[0].run_id) == PAWLI_RUN_ID_SIZE - 1)
+        conn->is_direct &= strcmp(result->run_id, shards->servers[0].run_id) == 0;
     /* Without INFO, all servers look alike. A refused probe may have been for a failed shard. */
     if (!in_cluster)
         conn->is_direct &= shards->n_servers > 0 && !shards->has_refusals;
@@ -322,9 +328,9 @@ static const struct pawli_shards *shards_of(const struct pawli_conn *conn)
     return &result->shards;
 }
 
-static bool has_several_servers(const struct pawli_conn *conn)
+static bool can_check_routing(const struct pawli_conn *conn)
 {
-    return shards_of(conn)->n_servers > 1;
+    return pawli_is_known_by_shard(conn->steps_arg);
 }
 
 static int encode_shard_repeat(struct pawli_conn *conn)
@@ -357,7 +363,7 @@ void pawli_preflight_install(struct pawli_conn *conn, struct pawli_conn *subscri
         { .encode = pawli_shards_encode_search,
           .check = check_shard_search,
           .repeats = PAWLI_SHARD_PROBES - 1 },
-        { .is_needed = has_several_servers,
+        { .is_needed = can_check_routing,
           .encode = encode_shard_repeat,
           .check = check_shard_repeat,
           .repeats = PAWLI_SHARD_PROBES - 1 },

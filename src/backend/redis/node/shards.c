@@ -70,7 +70,9 @@ void pawli_shards_record(struct pawli_shards *shards, size_t probe, const redisR
 {
     char run_id[PAWLI_RUN_ID_SIZE];
 
-    if (reply->type == REDIS_REPLY_ERROR) {
+    shards->n_gaps += shards->was_refused && reply->type != REDIS_REPLY_ERROR;
+    shards->was_refused = reply->type == REDIS_REPLY_ERROR;
+    if (shards->was_refused) {
         shards->has_refusals = true;
         shards->has_redirects |= pawli_redis_error_kind(reply->str) == PAWLI_ERROR_MOVED;
         shards->enforces_slots |= pawli_redis_error_kind(reply->str) == PAWLI_ERROR_CROSSSLOT;
@@ -87,17 +89,17 @@ void pawli_shards_record(struct pawli_shards *shards, size_t probe, const redisR
 
 /* The server that a run of the second round must reach. The order has no period, so a balancer
  * that takes servers in turn cannot match it. */
-static size_t repeated_server(const struct pawli_conn *conn)
+static size_t repeated_server(const struct pawli_shards *shards, const struct pawli_conn *conn)
 {
     static const unsigned char order[PAWLI_SHARD_PROBES] = { 0, 0, 1, 0, 1, 1, 1, 0,
                                                              0, 0, 0, 1, 1, 0, 1, 1 };
 
-    return order[conn->run];
+    return shards->n_servers > 1 ? order[conn->run] : 0;
 }
 
 int pawli_shards_encode_repeat(const struct pawli_shards *shards, struct pawli_conn *conn)
 {
-    return encode_probe(conn, shards->servers[repeated_server(conn)].probe);
+    return encode_probe(conn, shards->servers[repeated_server(shards, conn)].probe);
 }
 
 int pawli_shards_check_repeat(const struct pawli_shards *shards, struct pawli_conn *conn,
@@ -110,7 +112,7 @@ int pawli_shards_check_repeat(const struct pawli_shards *shards, struct pawli_co
         return PAWL_ENOTREADY;
     }
     pawli_shard_run_id(reply, run_id);
-    if (strcmp(run_id, shards->servers[repeated_server(conn)].run_id) == 0)
+    if (strcmp(run_id, shards->servers[repeated_server(shards, conn)].run_id) == 0)
         return 0;
     return pawli_conn_error(
         conn, PAWL_ENOTSUP,

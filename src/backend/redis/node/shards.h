@@ -33,8 +33,10 @@ struct pawli_shards {
     int64_t time_us;     /* of one of them; not validated */
     bool are_standalone; /* the servers are not nodes of a Redis Cluster */
     bool has_refusals;   /* a probe got an error */
-    bool has_redirects;  /* that error was MOVED */
-    bool enforces_slots; /* that error was about keys in two hash slots */
+    bool was_refused;    /* the latest probe did */
+    size_t n_gaps;       /* how often an error was followed by a reply */
+    bool has_redirects;  /* an error was MOVED */
+    bool enforces_slots; /* an error was about keys in two hash slots */
 };
 
 /* Takes one key. Replies with "<run id> <time in us>[ standalone]", or "" without INFO. */
