@@ -163,7 +163,10 @@ def test_documented_test_passes_under_the_test_runner_of_django(server, tmp_path
         "PORT": server.port,
     }
     (tmp_path / "tests.py").write_text(code)
-    (tmp_path / "settings.py").write_text(f"SECRET_KEY = 'k'\nDATABASES = dict(default={database})")
+    url = server.url_of(server, database="{name}")
+    (tmp_path / "settings.py").write_text(
+        f"SECRET_KEY = 'k'\nDATABASES = dict(default={database})\nPAWL_URL = {url!r}"
+    )
     assert "Ran 1 test" in run_python("-m", "django", "test", "--settings=settings", cwd=tmp_path)
 
 
