@@ -123,8 +123,6 @@ static void record_start_error(struct pawl_client *client)
         client->first_error_ns - client->opened_ns >=
             opts->connect_timeout_ms / 2 * PAWLI_NS_PER_MS &&
         pawli_boot_ns() - client->first_error_ns < opts->command_timeout_ms / 2 * PAWLI_NS_PER_MS;
-    FOR_EACH (struct ready_call, ready, &client->ready_calls, link)
-        pawli_loop_timer_set(client->loop, &ready->timer, 0);
 }
 
 /* ---- Events of the store and the loop ---- */
@@ -158,6 +156,9 @@ static void on_store_state(void *arg, int result, const char *detail)
         record_start_error(client);
     if (ends_ready_wait(result))
         end_ready_calls(client, result, detail);
+    /* The start can also fail with a connection open, for example if there are two primaries. */
+    FOR_EACH (struct ready_call, ready, &client->ready_calls, link)
+        pawli_loop_timer_set(client->loop, &ready->timer, 0);
 }
 
 static void on_store_revalidate(void *arg, const char *doubt, int64_t clock_step_ms)
