@@ -117,7 +117,7 @@ class Actor:
         return self.query("check", name)[1]
 
     def holds(self, name):
-        return self.check(name) == "PAWL_OK"
+        return self.check(name) in ("PAWL_OK", "PAWL_EUNCONFIRMED")
 
     def await_check(self, name, result):
         await_true(lambda: self.check(name) == result, f"{result} for {name}")

@@ -121,7 +121,7 @@ def test_recovery_ends_when_the_old_primary_follows_after_the_reclaims():
         assert_recovering(store.url)
         demote(old, new)
         assert_granted(store.url)
-        assert holder.holds("a") and not waiter.find("got")
+        assert holder.check("a") == "PAWL_OK" and not waiter.find("got")
         assert holder.release("a") == "PAWL_OK"
         assert waiter.got("b").token > first.token
 

@@ -52,7 +52,7 @@ def test_holder_and_waiter_survive(event):
         holder.await_waiters(1)
         new = getattr(store, event)()
         await_true(lambda: redis_format.is_reclaimed(new, first.token), "the reclaim")
-        assert holder.holds("a") and not waiter.find("got")
+        assert holder.check("a") == "PAWL_OK" and not waiter.find("got")
         assert holder.release("a") == "PAWL_OK"
         second = waiter.got("b", limit=60)
         assert second.result == "PAWL_OK" and second.token > first.token
