@@ -89,9 +89,9 @@ static int64_t time_to_fail_ms(int64_t wait_ms)
     return now_ms() - start_ms;
 }
 
-static void expect_search(int64_t search_ms)
+static void expect_search(int64_t min_ms, int64_t max_ms)
 {
-    assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), search_ms - 10, search_ms + slack_ms(3000));
+    assert_in_range(time_to_fail_ms(PAWL_NO_WAIT), min_ms - 10, max_ms + slack_ms(3000));
 }
 
 static void expect_fast_failures_until_resumed(void)
@@ -118,7 +118,7 @@ TEST(outage_that_is_known_fails_a_try_at_once)
     EXPECT(pawl_client_open(store_url, &options, &client_a), PAWL_OK);
     EXPECT(pawl_client_ready(client_a, TIMEOUT_MS), PAWL_OK);
     pause_store();
-    expect_search(1200);
+    expect_search(1200, 1200);
     /* An outage is known once an attempt to reconnect has failed. If a busy machine holds this
      * process up for one of these short timeouts, that happens only during the second try. */
     (void)time_to_fail_ms(PAWL_NO_WAIT);
@@ -129,7 +129,7 @@ TEST(outage_is_known_after_one_try_with_the_defaults)
 {
     use_default_timeouts();
     pause_store();
-    expect_search(4000);
+    expect_search(4000, 8500); /* The last request of the search may take a command timeout. */
     expect_fast_failures_until_resumed();
 }
 
