@@ -67,6 +67,8 @@ def result_of(request):
                 pytest.skip("this store has no server to pause")
             if case in CROWD_CASES and isinstance(store, (envoy.Redis, sharding_proxy.Redis)):
                 pytest.skip("the emulated proxy is too slow; see test_crowd_that_polls")
+            if case.startswith("outage_is_known_after_one_try") and isinstance(store, envoy.Redis):
+                pytest.skip("the proxy replies to part of the handshake, so it takes two tries")
             wait(started.values())
             return run_case(store, case)
 
