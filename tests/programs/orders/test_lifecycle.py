@@ -102,7 +102,8 @@ def test_replies_are_prompt_during_an_outage_with_the_defaults(start, redis, fau
     service = start()
     assert service.submit("before").outcome == "created"
     getattr(redis, fault)()
-    assert seconds_to_fail(service.submit, "first") < 6
+    # A silent server gets 8.5 s, because it may only be slow.
+    assert seconds_to_fail(service.submit, "first") < (6 if fault == "kill" else 9.5)
     assert 4.9 < seconds_to_fail(service.submit, "second") < 6
     assert seconds_to_fail(service.get, "/readyz") < 1
     (redis.start if fault == "kill" else redis.resume)()
