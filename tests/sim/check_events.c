@@ -112,6 +112,9 @@ bool sim_check_was_busy(struct sim_world *w, int lock, const char *owner, int64_
 
     if (state->foreign || w->plan.failover)
         return true;
+    /* A released lock is kept for a polling waiter until its next heartbeat. */
+    if (state->reserved_ns != 0 && state->reserved_ns >= from_ns)
+        return true;
     for (size_t i = state->n_grants; i > 0; i--) {
         const struct sim_grant *grant = &state->grant[i - 1];
 

@@ -47,15 +47,17 @@ static void read_waiter(const struct fr_server *server, const struct fr_entry *h
     struct fr_bytes subscriber = fr_text(sim_field(&scored->member, HOLD_SUBSCRIBER));
     const char *count_field = sim_field(&scored->member, HOLD_COUNT_FIELD);
     int64_t deadline_us = strtoll(sim_field(&scored->member, HOLD_DEADLINE), NULL, 10);
+    bool is_current;
 
     memcpy(ret->id, sim_field(&scored->member, HOLD_GRANT_FIELD) + 1, sizeof ret->id);
     (void)snprintf(ret->owner, sizeof ret->owner, "%.*s", (int)strlen(count_field) - 33,
                    count_field);
     ret->ticket = scored->score;
-    ret->lives = (deadline_us == 0 || deadline_us >= server->db.now_us) &&
+    is_current = (deadline_us == 0 || deadline_us >= server->db.now_us) &&
                  ((double)server->db.now_us - ret->ticket <= HEARTBEAT_US ||
-                  has_heartbeat(heartbeats, &subscriber, server->db.now_us)) &&
-                 is_subscribed(server, &subscriber);
+                  has_heartbeat(heartbeats, &subscriber, server->db.now_us));
+    ret->lives = is_current && is_subscribed(server, &subscriber);
+    ret->polls = is_current && subscriber.data[0] == '~';
 }
 
 void sim_queue_before(void *arg, const struct fr_bytes *argv, size_t argc)
@@ -76,6 +78,8 @@ void sim_queue_before(void *arg, const struct fr_bytes *argv, size_t argc)
                 (canceled == NULL || !fr_same(canceled, &queue->scored[i].member)))
                 read_waiter(server, heartbeats, &queue->scored[i],
                             &lock->waiter[lock->n_waiters++]);
+        if (lock->n_waiters > 0 && lock->waiter[0].polls)
+            lock->reserved_ns = check->w->now_ns;
     }
 }
 

@@ -58,6 +58,7 @@ struct sim_waiter {
     char owner[TEXT_MAX];
     double ticket;
     bool lives;
+    bool polls; /* alive, but without a subscription */
 };
 
 /* What the lock protects. It is outside the store, so no fault changes it. */
@@ -81,6 +82,7 @@ struct sim_lock_state {
     struct fr_bytes heartbeats;
     struct sim_waiter waiter[WAITERS_MAX];
     int n_waiters;
+    int64_t reserved_ns;        /* when a polling waiter was last seen first in the queue, or 0 */
     struct sim_record record;   /* after the last command */
     struct sim_record previous; /* before it */
     struct sim_grant *grant;
