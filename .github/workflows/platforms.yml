@@ -105,7 +105,7 @@ jobs:
           ./conformance "$(python3 -c 'import pathlib; print((pathlib.Path.cwd() / "locks").as_uri())')"
           ./conformance redis://localhost
       - name: .NET binding
-        run: dotnet test tests/bindings/dotnet
+        run: dotnet test
       - name: Python binding
         env:
           PAWL_LIBRARY: ""
