@@ -6,7 +6,6 @@ script_names = [
   'acquire',
   'barrier',
   'force',
-  'handover',
   'heartbeat',
   'init',
   'inspect',
@@ -15,6 +14,7 @@ script_names = [
   'refresh',
   'release',
   'renew',
+  'switchover',
   'vote',
 ]
 
@@ -106,11 +106,11 @@ sources = files(
   'backend/redis/protocol/operations.c',
 
   'backend/redis/node/barrier.c',
-  'backend/redis/node/handover.c',
   'backend/redis/node/node.c',
   'backend/redis/node/preflight.c',
-  'backend/redis/node/shards.c',
   'backend/redis/node/replicas.c',
+  'backend/redis/node/shards.c',
+  'backend/redis/node/switchover.c',
 
   'backend/redis/topology/topology.c',
   'backend/redis/topology/cluster.c',

@@ -10,7 +10,7 @@
 /* A wait this short costs less than losing the place in a queue. */
 #define SHORT_WAIT_NS (10 * PAWLI_NS_PER_MS)
 /* The holder may be a multi-key acquire that is about to restart. It needs this many round trips to
- * confirm its handoff, find its other name busy, release, and hand the lock over. */
+ * confirm its handoff, find its other name busy, release, and hand the lock off. */
 #define RESTART_ROUND_TRIPS 4
 #define LONG_STALL_NS (3000 * PAWLI_NS_PER_MS)
 #define STARVING_TURNS_MIN 4

@@ -340,7 +340,7 @@ def planned_failover(f):
 
 
 @fault("planned-failovers", on=Replicated)
-def handed_over(f):
+def switched_over(f):
     """The old primary can prove this failover lossless, unless earlier faults rule that out. Like
     Kubernetes, this goes on if the hook fails."""
     f.target.await_service()
@@ -353,7 +353,7 @@ def handed_over(f):
 @fault("planned-failovers", on=Replicated, copies=2)
 def restarted_with_the_hook(f):
     primary = f.target.store.primary()
-    handed_over(f)
+    switched_over(f)
     primary.terminate()
     f.wait(0, 3)
     primary.start()

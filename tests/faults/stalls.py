@@ -137,8 +137,8 @@ def migrate_atomically(store):
     await_true(lambda: target("DBSIZE") and store.primary() is target, "the migration", 60)
 
 
-def hand_over(store):
-    maintenance.hand_over(store, store.primary())
+def switch_over(store):
+    maintenance.switch_over(store, store.primary())
 
 
 def restart_with_helm_hook(store):
@@ -182,7 +182,7 @@ def fail_over_all_shards(store):
         maintenance.restart(store, node)
 
 
-def switch_over(store):
+def promote_after_shutdown(store):
     store.primary().terminate()
     store.standby().promote()
 
@@ -211,7 +211,7 @@ EVENTS = {
     "Redis: backup": (Protected, lambda s: back_up(s.members[0])),
     "Sentinel: primary crashes": (sentinel, lambda s: s.primary().kill()),
     "Sentinel: SENTINEL FAILOVER": (sentinel, lambda s: s.failover()),
-    "Sentinel: lossless failover": (sentinel, hand_over),
+    "Sentinel: lossless failover": (sentinel, switch_over),
     "Sentinel: primary restarts empty": (sentinel, lambda s: s.primary().restart_empty()),
     "Sentinel: a replica and a sentinel hang": (
         sentinel,
@@ -257,7 +257,7 @@ EVENTS = {
     "PostgreSQL: primary crashes and restarts": (postgresql, lambda s: s.primary().restart()),
     "PostgreSQL: primary crashes, standby promoted": (postgresql, lambda s: s.failover()),
     "PostgreSQL: primary hangs, standby promoted": (postgresql, replace_hanging_primary),
-    "PostgreSQL: switchover": (postgresql, switch_over),
+    "PostgreSQL: switchover": (postgresql, promote_after_shutdown),
     "PostgreSQL: standby hangs": (postgresql, lambda s: s.standby().pause()),
     "PostgreSQL: backup": (postgresql, lambda s: s.run("pg_dump", s.primary().url)),
     "etcd: leader crashes": (etcd, lambda s: s.leader().kill()),

@@ -50,7 +50,7 @@ def run_hook(store, server, **variables):
     return subprocess.CompletedProcess(hook.args, hook.returncode, output)
 
 
-def hand_over(store, server):
+def switch_over(store, server):
     done = run_hook(store, server)
     assert done.returncode == 0, done.stdout
 
@@ -68,7 +68,7 @@ def restart_all(store):
     primaries = store.primaries() if is_cluster else [store.primary()]
     for server in dict.fromkeys(primaries + store.members):
         if is_cluster or server in store.servers:
-            hand_over(store, server)
+            switch_over(store, server)
         restart(store, server)
 
 

@@ -1,6 +1,6 @@
 /* The copies of a cluster node's recovery marker, while resharding moves them away and back. One
  * shard, TAGS hash tags, and a lock whose slot stays. The shard may be flushed and may fail over.
- * recovery.pml and handover.pml cover the lock itself; here a timer stands for the lost leases.
+ * recovery.pml and switchover.pml cover the lock itself; here a timer stands for the lost leases.
  *
  * Safety: the node grants nothing while a lease that it has lost may still run.
  *
@@ -169,7 +169,7 @@ active proctype shard() {
         fi;
         t = 0
     }
-    :: d_step {                 /* the handover proof */
+    :: d_step {                 /* the switchover proof */
         is_lossless -> request(SHORT);
         if
         :: marker.wait && marker.witness -> marker.wait = 0; stamp(); save(COPIES)

@@ -1,6 +1,6 @@
-/* The handover proof of a Cluster primary that has run MIGRATE. One held lock is in a slot that can
- * move to another shard and back. The failover loses no write, which handover.pml covers. The
- * preStop hook can record the primary's state at any time, and a record can be arbitrarily old.
+/* The switchover proof of a Cluster primary that has run MIGRATE. One held lock is in a slot that
+ * can move to another shard and back. The failover loses no write, which switchover.pml covers.
+ * The preStop hook can record the primary's state at any time, and a record can be arbitrarily old.
  *
  * Safety: after a proof, the new primary does not serve the slot without having the lock.
  *

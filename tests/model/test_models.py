@@ -149,7 +149,7 @@ MODELS = {
             (["SLOTS_FIRST"], False),
         ],
     ),
-    "handover": (
+    "switchover": (
         [],
         [
             ([], True),

@@ -52,11 +52,11 @@
 #include "util/random.h"
 #include "util/timers.h"
 
-/* An acquire is admitted only below this number of requests in flight. Renewals and releases are
+/* An acquire is sent only below this number of requests in flight. Renewals and releases are
  * sent at once, so they never wait behind more acquires than this. Renewals do not count: thousands
  * can be due together, and no acquire would start until they were done. */
 #define IN_FLIGHT_MAX 128
-/* Acquires that have waited longer for admission yield to newer ones. Otherwise, under a lasting
+/* Acquires that have waited longer in the backlog yield to newer ones. Otherwise, under a lasting
  * overload, each would be sent just before its timeout, and none would succeed. */
 #define BACKLOG_DELAY_MAX_NS (1000 * PAWLI_NS_PER_MS)
 /* How far the clocks of two clients may differ without shortening a minimum hold. */
@@ -171,7 +171,7 @@ struct contender {
 
     struct pawli_list backlog_link;
     int64_t backlog_ns;
-    bool is_admitted;      /* its next request may skip the backlog */
+    bool skips_backlog;    /* for its next request */
     size_t reserved_bytes; /* for its entry, from the first request on */
 
     struct pawli_ordered_request request;
@@ -781,7 +781,7 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
     *attempt = (struct attempt){ .sent_ns = attempt->sent_ns };
 }
 
-/* ---- Admission ---- */
+/* ---- Backlog ---- */
 
 static bool has_room(const struct pawli_ordered_store *store)
 {
@@ -790,13 +790,13 @@ static bool has_room(const struct pawli_ordered_store *store)
 
 /* Returns true if the contender may send a request that starts an acquire. Otherwise it waits in
  * the backlog. */
-static bool request_admission(struct contender *c)
+static bool pass_backlog(struct contender *c)
 {
     struct pawli_ordered_store *store = c->store;
 
     if (!pawli_list_empty(&c->backlog_link))
         return false;
-    if (c->is_admitted || (has_room(store) && pawli_list_empty(&store->backlog)))
+    if (c->skips_backlog || (has_room(store) && pawli_list_empty(&store->backlog)))
         return true;
     c->backlog_ns = pawli_boot_ns();
     pawli_list_append(&store->backlog, &c->backlog_link);
@@ -825,10 +825,10 @@ static bool reserve_entry(struct contender *c, struct hold *h)
 
 static void step(struct contender *c);
 
-static void admit_backlog(struct pawli_timer *timer)
+static void drain_backlog(struct pawli_timer *timer)
 {
     struct pawli_ordered_store *store =
-        PAWLI_CONTAINER(timer, struct pawli_ordered_store, admission_timer);
+        PAWLI_CONTAINER(timer, struct pawli_ordered_store, backlog_timer);
 
     while (has_room(store)) {
         bool late = pawli_list_empty(&store->backlog);
@@ -840,7 +840,7 @@ static void admit_backlog(struct pawli_timer *timer)
         if (!late && pawli_boot_ns() - c->backlog_ns > BACKLOG_DELAY_MAX_NS) {
             pawli_list_append(&store->late_backlog, &c->backlog_link);
         } else {
-            c->is_admitted = true;
+            c->skips_backlog = true;
             step(c);
         }
     }
@@ -858,7 +858,7 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
         store->silent_since_ns = 0;
     if (!store->closing &&
         (!pawli_list_empty(&store->backlog) || !pawli_list_empty(&store->late_backlog)))
-        pawli_loop_timer_set(store->env->loop, &store->admission_timer, 0);
+        pawli_loop_timer_set(store->env->loop, &store->backlog_timer, 0);
     finish_attempt(c, store->closing ? PAWL_ECLOSED : result, detail);
     step(c);
 }
@@ -1080,14 +1080,14 @@ static void send_first_request(struct contender *c, struct hold *h, int64_t *wak
     /* A short wait could time out behind an entry that this client has already released. */
     if ((must_list || h->base.deadline_ns < h->base.attempt_until_ns) && follows_release(c, h))
         *wake_ns = MIN(*wake_ns, pawli_boot_ns() + PAWLI_NS_PER_MS);
-    else if (!request_admission(c) || !reserve_entry(c, h))
+    else if (!pass_backlog(c) || !reserve_entry(c, h))
         return;
     else if (must_list)
         send_without_value(c, OBSERVE, PAWLI_ORDERED_LIST);
     else
         send_add(c, h);
     /* A try needs two requests. Under overload it would time out in the backlog between them. */
-    c->is_admitted = has_request(c) && must_list;
+    c->skips_backlog = has_request(c) && must_list;
 }
 
 /* When an acquiring hold must be written: for its grant, or so that its entry stays queued. */
@@ -1236,7 +1236,7 @@ static void check_invariants(const struct contender *c)
     if (!pawli_list_empty(&c->renewals))
         PAWL_INVARIANT(7, continues_promptly(c));
     if (!pawli_list_empty(&c->backlog_link))
-        PAWL_INVARIANT(8, store->n_in_flight > 0 || pawli_timer_is_set(&store->admission_timer));
+        PAWL_INVARIANT(8, store->n_in_flight > 0 || pawli_timer_is_set(&store->backlog_timer));
     if (is_waiter(c->state))
         PAWL_INVARIANT(8, view_will_update(c->view));
 }
@@ -1493,7 +1493,7 @@ void pawli_ordered_init(struct pawli_ordered_store *store, const struct pawli_ba
         .env = env,
         .transport = transport,
         .detail = "",
-        .admission_timer.fire = admit_backlog,
+        .backlog_timer.fire = drain_backlog,
     };
     pawli_list_init(&store->contenders);
     pawli_list_init(&store->backlog);
@@ -1505,7 +1505,7 @@ void pawli_ordered_close(struct pawli_ordered_store *store)
     struct contender *c;
 
     store->closing = true;
-    pawli_loop_timer_clear(store->env->loop, &store->admission_timer);
+    pawli_loop_timer_clear(store->env->loop, &store->backlog_timer);
     pawli_map_destroy(&store->views);
     pawli_map_destroy(&store->by_owner);
     while ((c = PAWLI_LIST_POP(&store->contenders, struct contender, store_link)) != NULL) {
@@ -1536,7 +1536,7 @@ void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, cons
 void pawli_ordered_set_stalled(struct pawli_ordered_store *store, size_t n_stalled)
 {
     if (n_stalled > store->n_stalled)
-        pawli_loop_timer_set(store->env->loop, &store->admission_timer, 0);
+        pawli_loop_timer_set(store->env->loop, &store->backlog_timer, 0);
     store->n_stalled = n_stalled;
 }
 

@@ -192,8 +192,8 @@ struct pawli_ordered_store {
     struct pawli_map by_owner; /* the contenders, by name and owner */
     size_t n_in_flight, n_stalled;
     size_t reserved_bytes;                   /* by all contenders */
-    struct pawli_list backlog, late_backlog; /* contenders that wait for admission */
-    struct pawli_timer admission_timer;
+    struct pawli_list backlog, late_backlog; /* contenders that wait to send an acquire */
+    struct pawli_timer backlog_timer;
     int64_t replied_ns; /* when a contender's request last succeeded */
     /* Since when requests get no reply, or the transport reports an error. Otherwise 0. */
     int64_t silent_since_ns;

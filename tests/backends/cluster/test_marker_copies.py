@@ -49,7 +49,7 @@ def test_idle_node_needs_only_one_copy(cluster):
 
 @pytest.mark.slow
 def test_idle_client_follows_a_resharding(cluster, actor):
-    """The handover proof needs the epoch in the marker."""
+    """The switchover proof needs the epoch in the marker."""
     node, other = cluster.members
     n_copies, n_reads = len(copies(node)), node.calls("hmget")
     actor(cluster.url)

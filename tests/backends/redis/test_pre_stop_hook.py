@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from test_handover import (
+from test_switchover import (
     NEVER_MS,
     assert_busy,
     assert_granted,
@@ -17,7 +17,7 @@ from test_handover import (
 
 from actor import Actor
 from cases import await_true
-from maintenance import hand_over, restart_all, run_hook, running_hook
+from maintenance import switch_over, restart_all, run_hook, running_hook
 from pawl_cli import pawl
 from stores.cluster import Cluster
 from stores.redis import RedisServer
@@ -95,7 +95,7 @@ def test_failover_after_a_migration_is_proven_only_if_that_has_ended(has_ended):
         if has_ended:
             migration.finish()
             with traffic(url):
-                hand_over(store, source)
+                switch_over(store, source)
             assert_granted(url, "b")
             assert_busy(url)
         else:
@@ -153,7 +153,7 @@ def test_hook_passes_over_a_replica_that_hangs():
         healthy, hanging = sorted(store.members[1:], key=lambda node: node.id == first_id)
         hanging.pause()
         with traffic(url_of(store)):
-            hand_over(store, primary)
+            switch_over(store, primary)
         assert healthy("ROLE")[0] == b"master"
 
 

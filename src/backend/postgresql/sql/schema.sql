@@ -451,7 +451,7 @@ END $$;
 
 -- Reports that a row now holds the lock: with "NAME ID TOKEN" to another client, or else in the
 -- result, which is a part of the reply.
-CREATE OR REPLACE FUNCTION pawl.hand_over(e pawl.entry, b pawl.batch) RETURNS text
+CREATE OR REPLACE FUNCTION pawl.hand_off(e pawl.entry, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
     unused   text := pawl.commit_durably();
@@ -663,13 +663,13 @@ DECLARE
     last_holder  bigint;
 BEGIN
     IF front.mode = 0 THEN
-        RETURN CASE WHEN deleted.token < front.token THEN pawl.hand_over(front, b) END;
+        RETURN CASE WHEN deleted.token < front.token THEN pawl.hand_off(front, b) END;
     ELSIF front.mode = 1 AND is_same_kind THEN
         RETURN NULL;
     END IF;
     -- If a permit was returned, only the row that gets the last permit is new.
     last_holder := pawl.last_holder(front);
-    RETURN (SELECT string_agg(pawl.hand_over(e, b), '') FROM (
+    RETURN (SELECT string_agg(pawl.hand_off(e, b), '') FROM (
                 SELECT e FROM pawl.entry e
                 WHERE name = front.name AND token BETWEEN front.token AND last_holder
                 ORDER BY token OFFSET CASE WHEN is_same_kind THEN front.permits - 1 END) holders

@@ -15,7 +15,7 @@
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 
-/* Clocks that differ by more get a warning. The handover proof has the same limit. */
+/* Clocks that differ by more get a warning. The switchover proof has the same limit. */
 #define PAWLI_MAX_CLOCK_SKEW_MS 1000
 
 /* See struct pawli_backend. */

@@ -108,7 +108,7 @@ static bool is_refusal(const struct pawli_node *node, const struct pawli_reply *
                                  : reply->code == PAWL_EREADONLY;
 
     return demoted || (reply->code == PAWL_ENOTREADY &&
-                       (reply->recovery_ms == 0 || node->handover.is_first_search));
+                       (reply->recovery_ms == 0 || node->switchover.is_first_search));
 }
 
 /* Whether a try goes on after this reply. Like an outage, a series of refusals is searched through

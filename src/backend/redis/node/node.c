@@ -17,7 +17,7 @@
 #include "backend/redis/conn/server_clock.h"
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/node/barrier.h"
-#include "backend/redis/node/handover.h"
+#include "backend/redis/node/switchover.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/node/replicas.h"
 #include "backend/redis/protocol/format.h"
@@ -346,7 +346,7 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
     if (req->server_us > 0)
         observe_time(node, req->server_us, req->sent_ns, false);
     if (met_recovery(req) && (node->config->is_sentinel || node->config->is_cluster))
-        pawli_handover_try(&node->handover, req->key->slot);
+        pawli_switchover_try(&node->switchover, req->key->slot);
     if (req->reply.server_error != NULL)
         return on_server_error(node, req, detail);
     poll_if_unheard(node, req);
@@ -598,9 +598,9 @@ static void on_auth_failure(struct pawli_pipeline_call *call, int code)
 /* ---- Lifetime and status ---- */
 
 /* Requests that the recovery has refused need not wait for their next retry. */
-static void on_recovered(struct pawli_handover *handover)
+static void on_recovered(struct pawli_switchover *switchover)
 {
-    struct pawli_node *node = PAWLI_CONTAINER(handover, struct pawli_node, handover);
+    struct pawli_node *node = PAWLI_CONTAINER(switchover, struct pawli_node, switchover);
 
     if (pawli_node_is_confirmed(node))
         node->events.state(node->events.arg, 0, "");
@@ -620,7 +620,7 @@ static void on_pipeline_state(struct pawli_pipeline *pipeline, int code)
         observe_time(node, node->server.time_us, pipeline->conn.handshake_sent_ns,
                      strcmp(node->server.run_id, node->previous_run_id) != 0);
         move_subscriber(node);
-        pawli_handover_reset(&node->handover);
+        pawli_switchover_reset(&node->switchover);
     }
     if (node->hook.state != NULL)
         node->hook.state(node->hook.arg, node, code);
@@ -640,7 +640,7 @@ struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
     pawli_pipeline_init(&node->pipeline, config, endpoint);
     pawli_subscriber_init(&node->subscriber, config, endpoint);
     pawli_barrier_init(&node->barrier, &node->pipeline);
-    pawli_handover_init(&node->handover, &node->pipeline, &node->tenure);
+    pawli_switchover_init(&node->switchover, &node->pipeline, &node->tenure);
     pawli_replica_survey_init(&node->survey, &node->pipeline);
     node->config = config;
     node->events = *events;
@@ -651,7 +651,7 @@ struct pawli_node *pawli_node_new(struct pawli_conn_config *config,
                                                .on_reply = on_auth_reply,
                                                .on_failure = on_auth_failure };
     node->pipeline.on_state = on_pipeline_state;
-    node->handover.on_recovered = on_recovered;
+    node->switchover.on_recovered = on_recovered;
     pawli_preflight_install(&node->pipeline.conn, &node->subscriber.conn, &node->server);
     node->subscriber.conn.follows = &node->pipeline.conn;
     node->subscriber.on_state = on_subscriber_state;
@@ -664,7 +664,7 @@ void pawli_node_free(struct pawli_node *node)
 {
     pawli_barrier_destroy(&node->barrier);
     pawli_pipeline_destroy(&node->pipeline);
-    pawli_handover_destroy(&node->handover);
+    pawli_switchover_destroy(&node->switchover);
     pawli_replica_survey_destroy(&node->survey);
     pawli_subscriber_destroy(&node->subscriber);
     free(node);

@@ -13,7 +13,7 @@
 #include "backend/redis/conn/server_clock.h"
 #include "backend/redis/conn/subscriber.h"
 #include "backend/redis/node/barrier.h"
-#include "backend/redis/node/handover.h"
+#include "backend/redis/node/switchover.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/node/replicas.h"
 #include "backend/redis/protocol/format.h"
@@ -57,7 +57,7 @@ struct pawli_node {
     struct pawli_pipeline_call auth;
     bool authenticating;
     struct pawli_barrier barrier;
-    struct pawli_handover handover;
+    struct pawli_switchover switchover;
     struct pawli_replica_survey survey;      /* for diagnose */
     struct pawli_preflight server;           /* of the latest handshake */
     char previous_run_id[PAWLI_RUN_ID_SIZE]; /* to which a new handshake is compared */

@@ -41,9 +41,9 @@
 #define PAWLI_MARKER_COPIES 8
 #define PAWLI_MARKER_TAGS 1000
 
-/* Replies of lua/handover.lua. */
-#define PAWLI_HANDOVER_IMPOSSIBLE 0
-#define PAWLI_HANDOVER_PROVEN 1
+/* Replies of lua/switchover.lua. */
+#define PAWLI_SWITCHOVER_IMPOSSIBLE 0
+#define PAWLI_SWITCHOVER_PROVEN 1
 
 /* Actions of lua/vote.lua. */
 #define PAWLI_VOTE_ACQUIRE 1

@@ -415,10 +415,10 @@ int pawli_probe_encode(const char *prefix, struct pawli_buf *buf)
     return pawli_command_append(buf, 5, TEXTS("EVAL", pawli_script_probe.text, "1", key, marker));
 }
 
-int pawli_handover_encode(const char *prefix, const struct pawli_tenure *tenure, uint16_t slot,
-                          const char *witness_info, struct pawli_buf *buf)
+int pawli_switchover_encode(const char *prefix, const struct pawli_tenure *tenure, uint16_t slot,
+                            const char *witness_info, struct pawli_buf *buf)
 {
-    const char *script = pawli_script_handover.text, *info = or_empty(witness_info);
+    const char *script = pawli_script_switchover.text, *info = or_empty(witness_info);
     char text[PAWL_NAME_MAX];
 
     if (tenure->marker_tags[0] == '\0') {

@@ -58,9 +58,9 @@ bool pawli_notification_parse(const char *text, size_t len, struct pawli_notific
 
 /* Appends the permission check, lua/probe.lua. Returns 0 or PAWL_ENOMEM. */
 int pawli_probe_encode(const char *prefix, struct pawli_buf *buf);
-/* Appends lua/handover.lua. @slot is one that the node serves. @witness_info may be NULL. Returns 0
- * or PAWL_ENOMEM. */
-int pawli_handover_encode(const char *prefix, const struct pawli_tenure *tenure, uint16_t slot,
-                          const char *witness_info, struct pawli_buf *buf);
+/* Appends lua/switchover.lua. @slot is one that the node serves. @witness_info may be NULL. Returns
+ * 0 or PAWL_ENOMEM. */
+int pawli_switchover_encode(const char *prefix, const struct pawli_tenure *tenure, uint16_t slot,
+                            const char *witness_info, struct pawli_buf *buf);
 
 #endif

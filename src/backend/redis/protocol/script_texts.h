@@ -23,7 +23,7 @@ extern const struct pawli_script_text pawli_script_probe;
 extern const struct pawli_script_text pawli_script_reclaim;
 extern const struct pawli_script_text pawli_script_vote;
 extern const struct pawli_script_text pawli_script_init;
-extern const struct pawli_script_text pawli_script_handover;
+extern const struct pawli_script_text pawli_script_switchover;
 extern const struct pawli_script_text pawli_script_refresh;
 
 /* All scripts, NULL-terminated. */

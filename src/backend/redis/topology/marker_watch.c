@@ -29,7 +29,7 @@
 #define NODES_POLL_MS 3000
 #define NODES_BYTES_PER_MS 2
 
-/* The handover proof of a cluster's shard must account for the elections of all other shards. So
+/* The switchover proof of a cluster's shard must account for the elections of all other shards. So
  * any change of the set of primaries counts. */
 static bool is_refresh_due(struct pawli_marker_watch *watch)
 {

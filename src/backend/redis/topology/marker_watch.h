@@ -1,6 +1,6 @@
 /* Keeps the recovery marker of one primary up to date while no lock is requested there.
  *
- * Only a script can start a recovery, lead to the handover proof, or record that a recovery is
+ * Only a script can start a recovery, lead to the switchover proof, or record that a recovery is
  * over. Without the watch, the first lock after a failover would start the wait, however late it
  * comes. So the watch polls INFO replication, and in a cluster CLUSTER NODES. After any change it
  * sends lua/refresh.lua, until the primary grants locks. Runs on the loop. */

@@ -1,5 +1,5 @@
-"""The rules of recovery_rules.lua and handover_rules.lua, on the output that capture_outputs.py has
-recorded from real servers. The server of the test only runs the Lua."""
+"""The rules of recovery_rules.lua and switchover_rules.lua, on the output that capture_outputs.py
+has recorded from real servers. The server of the test only runs the Lua."""
 
 import json
 import re
@@ -363,7 +363,7 @@ def test_primary_without_contact_accepts_no_reclaim(evaluate):
     assert evaluate(reclaims_from_us, err="CLUSTERDOWN", **state) == NOT_STARTED
 
 
-# ---- The handover proof
+# ---- The switchover proof
 
 
 def field(text, name):
@@ -465,13 +465,13 @@ def test_epochs_since_the_old_primary_last_served(evaluate, marker_epoch, other_
         )
 
 
-def proves_handover(evaluate, texts, in_cluster=False, lead_s=0, **changes):
+def proves_switchover(evaluate, texts, in_cluster=False, lead_s=0, **changes):
     info = "".join(texts[section] for section in ("server", "replication", "commandstats"))
     ids = texts | {"run_id": field(info, "run_id")} | changes
     marker = {"witness": f"{ids['run_id']} {ids['old_replid']}", "replid": ids["new_replid"]}
     return bool(
         evaluate(
-            "proves_handover(info, marker, cluster, now_us)",
+            "proves_switchover(info, marker, cluster, now_us)",
             info=info,
             marker=marker,
             cluster=in_cluster and {"nodes": ""},
@@ -489,13 +489,13 @@ def proves_handover(evaluate, texts, in_cluster=False, lead_s=0, **changes):
         ("demoted after RESETSTAT", True, False),
     ],
 )
-def test_only_a_partial_resynchronization_proves_a_handover(
+def test_only_a_partial_resynchronization_proves_a_switchover(
     evaluate, event, on_sentinel, on_cluster
 ):
     for server, texts in captured(event):
-        assert proves_handover(evaluate, texts) == on_sentinel, server
+        assert proves_switchover(evaluate, texts) == on_sentinel, server
         if not server.startswith("redis-6"):
-            assert proves_handover(evaluate, texts, in_cluster=True) == on_cluster, server
+            assert proves_switchover(evaluate, texts, in_cluster=True) == on_cluster, server
 
 
 @pytest.mark.parametrize(
@@ -519,21 +519,23 @@ def test_source_of_a_migration_needs_a_record_of_its_end(evaluate, record, slots
         assert bool(result) == expected, server
 
 
-def test_cluster_node_without_statistics_proves_no_handover(evaluate):
+def test_cluster_node_without_statistics_proves_no_switchover(evaluate):
     for server, texts in captured("demoted after MIGRATE"):
-        assert not proves_handover(evaluate, texts | {"commandstats": ""}, in_cluster=True), server
+        assert not proves_switchover(evaluate, texts | {"commandstats": ""}, in_cluster=True), (
+            server
+        )
 
 
 @pytest.mark.parametrize("other", ["run_id", "old_replid", "new_replid"])
-def test_only_the_witness_itself_proves_a_handover(evaluate, other):
+def test_only_the_witness_itself_proves_a_switchover(evaluate, other):
     for server, texts in captured("demoted"):
-        assert not proves_handover(evaluate, texts, **{other: "another"}), server
+        assert not proves_switchover(evaluate, texts, **{other: "another"}), server
 
 
 @pytest.mark.parametrize("lead_s, expected", [(-60, True), (1, True), (2, False)])
-def test_no_handover_to_a_clock_that_is_ahead(evaluate, lead_s, expected):
+def test_no_switchover_to_a_clock_that_is_ahead(evaluate, lead_s, expected):
     for server, texts in captured("demoted"):
-        assert proves_handover(evaluate, texts, lead_s=lead_s) == expected, server
+        assert proves_switchover(evaluate, texts, lead_s=lead_s) == expected, server
 
 
 @pytest.mark.parametrize(

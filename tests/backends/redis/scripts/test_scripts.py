@@ -1034,7 +1034,7 @@ class EveryScript(Case):
             self.assertEqual(self.command("ZCARD", self.s.queue), left, ttl_ms)
 
     def test_list_of_tested_scripts_is_complete(self):
-        # tests/backends covers barrier, handover, refresh and vote, which need several servers.
+        # tests/backends covers barrier, switchover, refresh and vote, which need several servers.
         self.assertEqual(
             set(TEXTS),
             {
@@ -1048,7 +1048,7 @@ class EveryScript(Case):
                 "release",
                 "renew",
                 "barrier",
-                "handover",
+                "switchover",
                 "refresh",
                 "vote",
             },

@@ -1,4 +1,4 @@
--- The rules of the handover proof, as pure functions in the manner of recovery_rules.lua.
+-- The rules of the switchover proof, as pure functions in the manner of recovery_rules.lua.
 --
 -- Redis accepts a partial resynchronization only from a server that has no write which the new
 -- primary lacks. So if the old primary has become a replica in that way, the failover lost no lock,
@@ -42,7 +42,7 @@ local function follows_no_other_election(marker, texts)
 end
 
 -- A third primary in between may have granted locks of which neither server knows.
--- model: handover/successor
+-- model: switchover/successor
 local function is_direct_successor(marker, client, texts)
   if texts.cluster then
     return used_only_plain_failovers(texts.commandstats, texts.cluster) and
@@ -55,7 +55,7 @@ end
 -- marker is still that of the old primary. texts is from read_history.
 local function find_witness(marker, client, texts)
   local run_id = string.match(marker.process, '^%w+')
-  -- The old primary's own recovery protects leases that it never knew. model: handover/unfinished
+  -- The old primary's own recovery protects leases that it never knew. model: switchover/unfinished
   if marker.wait > 0 then return '' end
   -- A primary that restarts from a file of its time as a replica looks as if it had just been
   -- promoted, but has lost its own grants. That process has never been a replica.
@@ -83,8 +83,8 @@ local function has_finished_migrations(info, cluster)
 end
 
 -- Tests whether info, a server's reply to INFO ALL, is that of the marker's witness, and shows that
--- it has handed over all its writes. cluster is false on Sentinel. model: handover/proof
-local function proves_handover(info, marker, cluster, now_us)
+-- all its writes were replicated. cluster is false on Sentinel. model: switchover/proof
+local function proves_switchover(info, marker, cluster, now_us)
   local run_id, old_replid = string.match(marker.witness, '(%w+) (%w+)')
   -- A process that has restarted from a file may lack its last writes, and then resynchronizes
   -- partially although they are lost.
@@ -101,7 +101,7 @@ end
 
 -- A reclaim replaces the stale holders, and relies on the recovery to protect their live holds.
 -- Tests whether it would discard nothing: no other holder, no hold, and none of the lease.
--- model: handover/reclaim
+-- model: switchover/reclaim
 local function is_lossless_reclaim(stale, own, holds, expires_ms)
   for _, holder in ipairs(stale) do
     if holder ~= own or holder.expires_ms > expires_ms then return false end

@@ -1,4 +1,4 @@
-"""handover.lua, on a server whose marker names a witness."""
+"""switchover.lua, on a server whose marker names a witness."""
 
 import re
 
@@ -8,8 +8,8 @@ import embed
 from scripts import DAY_US, MARKER, TEXTS, Scripts, codes, now_us
 
 (NOT_READY,) = codes("ENOTREADY")
-PROVEN = int(embed.c_constants()["HANDOVER_PROVEN"])
-IMPOSSIBLE = int(embed.c_constants()["HANDOVER_IMPOSSIBLE"])
+PROVEN = int(embed.c_constants()["SWITCHOVER_PROVEN"])
+IMPOSSIBLE = int(embed.c_constants()["SWITCHOVER_IMPOSSIBLE"])
 
 
 @pytest.fixture(name="s")
@@ -31,24 +31,24 @@ def proof_for(redis):
     )
 
 
-def hand_over(redis, info):
-    return redis("EVAL", TEXTS["handover"], 1, MARKER, "", info)
+def switch_over(redis, info):
+    return redis("EVAL", TEXTS["switchover"], 1, MARKER, "", info)
 
 
 def test_only_the_proof_ends_the_recovery(redis, s):
-    assert hand_over(redis, "") == b"oldprocess"
+    assert switch_over(redis, "") == b"oldprocess"
     assert s.acquire()[0] == NOT_READY
-    assert hand_over(redis, proof_for(redis)) == PROVEN
+    assert switch_over(redis, proof_for(redis)) == PROVEN
     assert s.acquire()[0] == 0
-    assert hand_over(redis, "") == PROVEN
+    assert switch_over(redis, "") == PROVEN
 
 
 def test_proof_for_an_earlier_failover_does_not_end_a_later_recovery(redis, s):
     proof = proof_for(redis)
     redis("REPLICAOF", "127.0.0.1", 1)
-    assert hand_over(redis, proof) == IMPOSSIBLE
+    assert switch_over(redis, proof) == IMPOSSIBLE
     redis("REPLICAOF", "NO", "ONE")
-    assert hand_over(redis, proof) == IMPOSSIBLE
+    assert switch_over(redis, proof) == IMPOSSIBLE
     assert s.acquire()[0] == NOT_READY
 
 
@@ -63,10 +63,12 @@ def test_proof_for_an_earlier_failover_does_not_end_a_later_recovery(redis, s):
 def test_proof_that_comes_too_late_changes_nothing(redis, s, field, value):
     redis("HSET", MARKER, field, value)
     marker = redis("HGETALL", MARKER)
-    assert hand_over(redis, proof_for(redis)) == IMPOSSIBLE
+    assert switch_over(redis, proof_for(redis)) == IMPOSSIBLE
     assert redis("HGETALL", MARKER) == marker
 
 
 def test_witness_that_hides_its_clock_proves_nothing(redis, s):
-    assert hand_over(redis, proof_for(redis).replace("server_time_usec", "other")) == b"oldprocess"
+    assert (
+        switch_over(redis, proof_for(redis).replace("server_time_usec", "other")) == b"oldprocess"
+    )
     assert s.acquire()[0] == NOT_READY

@@ -1,4 +1,4 @@
-/* The handover proof: a recovery ends when the old primary, still the same process, has become a
+/* The switchover proof: a recovery ends when the old primary, still the same process, has become a
  * replica of the new one by a partial resynchronization. Three servers, two clients, one lock, two
  * failovers, and any number of restarts and flushes. Server 0 is the first primary, and the witness.
  * As failover.pml shows, clients use a replaced primary for at most MARGIN. Timers count down, so
@@ -42,8 +42,8 @@ bit behind[3];          /* server 0 has writes that this server lacks */
 bit stale_marker[3];    /* the marker does not name the process and the ID of server 0 */
 bit has_witness[3];     /* in the marker */
 bit reclaimed[3];       /* in this recovery */
-bit proven[3];          /* some client may have read INFO that proves the handover, at any time */
-bit restarted, handed_over;
+bit proven[3];          /* some client may have read INFO that proves the switchover, at any time */
+bit restarted, switched_over;
 byte current, epoch;
 
 /* Clients. */
@@ -63,26 +63,26 @@ inline request(s, c) {
     if
     :: changed[s] ->
         has_witness[s] = s && !stale_marker[s] &&
-                         (epoch == 1 || ANY_EPOCH) &&       /* model: handover/successor */
-                         (!wait[s] || FORGET_WAIT);         /* model: handover/unfinished */
+                         (epoch == 1 || ANY_EPOCH) &&       /* model: switchover/successor */
+                         (!wait[s] || FORGET_WAIT);         /* model: switchover/unfinished */
         wait[s] = LEASE + MARGIN; changed[s] = 0; reclaimed[s] = 0; wrote(s)
     :: else
     fi;
     if
-    :: wait[s] && has_witness[s] && proven[s] ->            /* model: handover/end */
+    :: wait[s] && has_witness[s] && proven[s] ->            /* model: switchover/end */
         wait[s] = 0;
 #ifdef REACH
-        handed_over = 1
+        switched_over = 1
 #endif
     :: true
     fi;
     if
-    :: !valid[c] && !wait[s] && !ttl[s] -> assert(!handed_over); grant(s, c)
+    :: !valid[c] && !wait[s] && !ttl[s] -> assert(!switched_over); grant(s, c)
     :: valid[c] && !wait[s] && holds(s, c) -> grant(s, c)
     :: valid[c] && wait[s] && wait[s] <= LEASE -> reclaimed[s] = 1; grant(s, c)
     /* The first reclaim is from another process of the same owner, which then releases its hold. */
     :: valid[c] && wait[s] && wait[s] <= LEASE && holds(s, c) && !reclaimed[s] ->
-        has_witness[s] = has_witness[s] && KEEP_WITNESS;    /* model: handover/reclaim */
+        has_witness[s] = has_witness[s] && KEEP_WITNESS;    /* model: switchover/reclaim */
         ttl[s] = 0; holder[s] = 0; wrote(s)
     :: valid[c] && holds(s, c) -> valid[c] = 0; ttl[s] = 0; holder[s] = 0; wrote(s)
     :: true
@@ -105,7 +105,7 @@ inline promote(s) {
 }
 
 /* After a restart from a file, server 0 may lack the writes that would force a full
- * resynchronization. model: handover/proof */
+ * resynchronization. model: switchover/proof */
 inline follow(s) {
     d_step {
         !is_replica[0] && !is_replica[s] ->

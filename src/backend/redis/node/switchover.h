@@ -1,11 +1,11 @@
 /* Ends the recovery of a new primary once the old one proves that the failover lost nothing.
  *
- * lua/handover.lua decides, but a script cannot reach another server. So a client that meets a
+ * lua/switchover.lua decides, but a script cannot reach another server. So a client that meets a
  * recovery asks the script which process could be the witness, looks for it among the replicas, and
  * passes its INFO to the script. It repeats that until the recovery is over, because the old
  * primary may become a replica later. Runs on the loop. */
-#ifndef PAWLI_REDIS_NODE_HANDOVER_H
-#define PAWLI_REDIS_NODE_HANDOVER_H
+#ifndef PAWLI_REDIS_NODE_SWITCHOVER_H
+#define PAWLI_REDIS_NODE_SWITCHOVER_H
 
 #include <stdbool.h>
 #include <stdint.h>
@@ -16,9 +16,9 @@
 #include "backend/redis/protocol/request.h"
 #include "util/timers.h"
 
-struct pawli_handover {
+struct pawli_switchover {
     /* Set by the owner. The recovery has ended, by the proof of this client or of another one. */
-    void (*on_recovered)(struct pawli_handover *handover);
+    void (*on_recovered)(struct pawli_switchover *switchover);
 
     /* Read by the owner. No search for the witness has failed yet, so the recovery may end at once.
      */
@@ -36,14 +36,14 @@ struct pawli_handover {
     struct pawli_timer timer;
 };
 
-/* @handover must be zeroed. Borrows the other arguments. */
-void pawli_handover_init(struct pawli_handover *handover, struct pawli_pipeline *primary,
-                         const struct pawli_tenure *tenure);
+/* @switchover must be zeroed. Borrows the other arguments. */
+void pawli_switchover_init(struct pawli_switchover *switchover, struct pawli_pipeline *primary,
+                           const struct pawli_tenure *tenure);
 /* Call it after the primary's pipeline is destroyed. */
-void pawli_handover_destroy(struct pawli_handover *handover);
+void pawli_switchover_destroy(struct pawli_switchover *switchover);
 /* Call it whenever a recovery has refused a request for a lock in @slot. It limits its own rate. */
-void pawli_handover_try(struct pawli_handover *handover, uint16_t slot);
+void pawli_switchover_try(struct pawli_switchover *switchover, uint16_t slot);
 /* Call it after a reconnect, which may have led to another server. */
-void pawli_handover_reset(struct pawli_handover *handover);
+void pawli_switchover_reset(struct pawli_switchover *switchover);
 
 #endif

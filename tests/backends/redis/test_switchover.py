@@ -27,7 +27,7 @@ FREE = "{k}free"
 @pytest.fixture(autouse=True)
 def needs_redis_7():
     if re.search(rb"v=[56]\.", subprocess.check_output([server_program(), "--version"])):
-        pytest.skip("the handover proof needs Redis 7 or Valkey")
+        pytest.skip("the switchover proof needs Redis 7 or Valkey")
 
 
 def sentinel(cls=Sentinel, **options):
@@ -305,7 +305,7 @@ def test_election_in_place_of_a_third_primary_keeps_the_recovery():
         for node in (last, old):
             node("CLUSTER", "REPLICATE", third.id)
 
-        def hand_over(to):
+        def switch_over(to):
             store.await_healthy()
             to("CLUSTER", "FAILOVER")
             await_true(
@@ -319,10 +319,10 @@ def test_election_in_place_of_a_third_primary_keeps_the_recovery():
             )
             store.skip_recovery()
 
-        hand_over(last)
-        hand_over(old)
+        switch_over(last)
+        switch_over(old)
         third("ACL", "SETUSER", "default", "-psync", "-sync")
-        hand_over(third)
+        switch_over(third)
         pawl(store, "acquire", "--lease", "30s", "k", code=0)
         old("CONFIG", "SET", "cluster-replica-no-failover", "yes")
         third.kill()
