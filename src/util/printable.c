@@ -35,37 +35,39 @@ bool pawli_utf8_is_control(uint32_t point)
            point == 0xfeff;
 }
 
+/* Writes the next character, or one escaped byte: at most 4 bytes and a NUL. Advances both
+ * pointers. */
+static void escape_next(char **out, const char **data, const char *end, bool is_quoted)
+{
+    uint32_t point = 0;
+    size_t n = pawli_utf8_read(*data, (size_t)(end - *data), &point);
+
+    if (n == 0 || pawli_utf8_is_control(point) || (is_quoted && (point == '"' || point == '\\'))) {
+        *out += snprintf(*out, 5, "\\x%02x", (unsigned char)**data);
+        *data += 1;
+    } else {
+        *out = mempcpy(*out, *data, n);
+        *data += n;
+    }
+}
+
 const char *pawli_printable(const void *data, size_t len, char ret_text[PAWLI_PRINTABLE_LEN])
 {
-    const unsigned char *bytes = data;
-    size_t at = 0;
-    size_t i = 0;
+    const char *next = data, *end = next + len;
+    const char *last_start = ret_text + PAWLI_PRINTABLE_LEN - sizeof "\\xNN...\"";
+    char *out = ret_text;
 
-    ret_text[at++] = '"';
-    /* Reserve space for one escape, the ellipsis, the closing quote and the NUL. */
-    for (; i < len && at + 4 + 3 + 2 <= PAWLI_PRINTABLE_LEN; i++) {
-        if (bytes[i] >= 0x20 && bytes[i] < 0x7f && bytes[i] != '"' && bytes[i] != '\\')
-            ret_text[at++] = (char)bytes[i];
-        else
-            at += (size_t)snprintf(ret_text + at, PAWLI_PRINTABLE_LEN - at, "\\x%02x", bytes[i]);
-    }
-    (void)snprintf(ret_text + at, PAWLI_PRINTABLE_LEN - at, "%s\"", i < len ? "..." : "");
+    *out++ = '"';
+    while (next < end && out <= last_start)
+        escape_next(&out, &next, end, true);
+    (void)snprintf(out, sizeof "...\"", "%s\"", next < end ? "..." : "");
     return ret_text;
 }
 
 char *pawli_escape(char *out, const char *data, size_t len)
 {
-    for (size_t i = 0; i < len;) {
-        uint32_t code_point = 0;
-        size_t n = pawli_utf8_read(data + i, len - i, &code_point);
-
-        if (n > 0 && !pawli_utf8_is_control(code_point)) {
-            out = mempcpy(out, data + i, n);
-            i += n;
-        } else {
-            out += snprintf(out, 5, "\\x%02x", (unsigned char)data[i++]);
-        }
-    }
+    for (const char *end = data + len; data < end;)
+        escape_next(&out, &data, end, false);
     *out = '\0';
     return out + 1;
 }

@@ -16,7 +16,7 @@ bool pawli_utf8_is_control(uint32_t point);
 
 #define PAWLI_PRINTABLE_LEN 96
 
-/* Quotes @data, escapes non-printable bytes as \xNN and truncates with "...". Returns @ret_text. */
+/* Quotes @data, escapes it like pawli_escape() and truncates with "...". Returns @ret_text. */
 const char *pawli_printable(const void *data, size_t len, char ret_text[PAWLI_PRINTABLE_LEN]);
 
 #define PAWLI_ESCAPED_SIZE(len) (4 * (len) + 1)

@@ -17,6 +17,9 @@ static void printable_bytes_stay_and_others_are_escaped(void **state)
     check("", 0, "\"\"");
     check("order:1 ~", 9, "\"order:1 ~\"");
     check("a\0b\n\xff", 5, "\"a\\x00b\\x0a\\xff\"");
+    check("订单:1", 8, "\"订单:1\"");
+    check("订单", 5, "\"订\\xe5\\x8d\"");
+    check("\xc2\x9b", 2, "\"\\xc2\\x9b\""); /* a terminal's control sequence introducer */
     check("q\"\\", 3, "\"q\\x22\\x5c\"");
 }
 
