@@ -415,11 +415,14 @@ static void on_wake(struct pawli_task *task)
 
 /* ---- Renewal ---- */
 
-static void report_renewal(struct pawli_lease *lease, int result, bool late, int64_t now_ns)
+/* In an outage, every lock retries many times. So an error is a warning only if it is new. */
+static void report_renewal(struct pawli_lease *lease, int result, int previous_result, bool late,
+                           int64_t now_ns)
 {
     struct pawl_client *client = lease->client;
     const struct pawli_name *renewed = lease->renewal.hold->name;
-    enum pawl_log_level level = result != 0 || late ? PAWL_LOG_WARN : PAWL_LOG_DEBUG;
+    bool must_warn = result == 0 ? late : result != previous_result;
+    enum pawl_log_level level = must_warn ? PAWL_LOG_WARN : PAWL_LOG_DEBUG;
     char name[PAWLI_PRINTABLE_LEN];
 
     if (result == 0)
@@ -451,6 +454,7 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
     bool late = now_ns - lease->fsm.last_renewed_ns > half_ns &&
                 lease->fsm.valid_until_ns - now_ns < half_ns;
     bool live = pawli_lease_is_live(lease);
+    int previous_result = lease->fsm.last_failure;
 
     (void)detail;
     if (result == 0) {
@@ -462,7 +466,7 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
     }
     lease_step(lease, event);
     if (live && !pawl_is_lost(result))
-        report_renewal(lease, result, late, now_ns);
+        report_renewal(lease, result, previous_result, late, now_ns);
     pawli_part_unref(pawli_part_of(renewal->hold));
 }
 

@@ -129,7 +129,7 @@ static void names_are_escaped_in_logs(void **state)
     assert_false(log_buffer_has(&logs, "\x1b"));
 }
 
-static void each_failed_renewal_is_one_line(void **state)
+static void repeated_failures_of_a_renewal_are_one_line(void **state)
 {
     static struct log_buffer logs;
     struct server *s = *state;
@@ -142,13 +142,12 @@ static void each_failed_renewal_is_one_line(void **state)
     opts.log = log_buffer_write;
     opts.log_arg = &logs;
     client = open_client(relay_url(relay), &opts);
-    lock = acquire_ok(client, "job", 1500, 0);
-    relay_inject_reply(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 1);
-    EVENTUALLY(3000, log_buffer_has(&logs, "renewal of"));
+    lock = acquire_ok(client, "job", 4500, 0);
+    relay_inject_reply(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 3);
+    EVENTUALLY(5000, stats_of(client).renewals > 0);
+    assert_int_equal(stats_of(client).failed_renewals, 3);
     assert_true(log_buffer_has(&logs, "ms left"));
-    assert_true(log_buffer_has(&logs, "failed"));
-    pause_ms(1500);
-    assert_int_equal(log_buffer_count(&logs, "renewal of"), 1);
+    assert_int_equal(log_buffer_count(&logs, "renewal of \"job\" failed"), 1);
     EXPECT_RESULT(release_and_free(lock), 0);
     pawl_client_close(client);
     relay_free(relay);
@@ -236,7 +235,7 @@ int main(void)
         cmocka_unit_test(url_errors_omit_password),
         SERVED(hold_ids_are_never_exposed),
         SERVED(names_are_escaped_in_logs),
-        SERVED(each_failed_renewal_is_one_line),
+        SERVED(repeated_failures_of_a_renewal_are_one_line),
         SERVED(outage_is_logged_once),
         SERVED(slow_log_hides_no_loss),
         SERVED(idle_disconnect_logs_no_warning),
