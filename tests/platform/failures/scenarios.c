@@ -49,9 +49,13 @@ static void reenter(struct fixture *fx)
         inner = checked_acquire(fx, fx->client, owner, 0);
     }
     if (inner != NULL) {
-        check_held(fx, inner, 2);
+        /* The outer lock is not renewed. If it has expired, the inner one is a new grant. */
+        int n_outer_holds = pawl_lock_token(inner) == pawl_lock_token(outer) ? 1 : 0;
+
+        assert_true(n_outer_holds == 1 || pawl_lock_check(outer) == PAWL_ELOST_EXPIRED);
+        check_held(fx, inner, n_outer_holds + 1);
         inspect(fx, inner);
-        checked_release(fx, inner, 1);
+        checked_release(fx, inner, n_outer_holds);
     }
     checked_release(fx, outer, 0);
     pawl_owner_free(owner);
