@@ -591,6 +591,8 @@ struct node_watch {
     char path[PATH_SIZE];
 };
 
+/* A woken waiter lists the queue and starts a new watch. If an ACL denies reading the node, that
+ * would be a busy loop. So a denied watch wakes nobody, and its waiters poll. */
 static void on_watch_read(struct pawli_zk_task *task)
 {
     struct node_watch *watch = (struct node_watch *)task;
@@ -598,7 +600,7 @@ static void on_watch_read(struct pawli_zk_task *task)
     watch->is_reading = false;
     if (watch->owner == NULL)
         free(watch);
-    else if (task->rc != ZOK)
+    else if (task->rc != ZOK && !task->denied)
         pawli_watch_fired(watch->owner, PAWLI_WATCH_UNKNOWN);
 }
 
