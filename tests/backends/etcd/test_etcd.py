@@ -25,6 +25,7 @@ from stores.etcd import Etcd
 
 PATIENT = "command_timeout=10s&connect_timeout=10s&release_timeout=10s"
 LONG_MS = 3_600_000  # a shared lease of this length takes new entries for two minutes
+BEFORE_POLL_MS = 4500  # a waiter with this timeout gets the lock only if it is notified
 OWNER = "ab" * 16
 
 
@@ -276,6 +277,12 @@ def test_waiter_is_notified_through_the_grpc_proxy(actor):
             await_entries(etcd, 2, f"{name}/")
             holder.release(name)
             assert waiter.got(name).result == "PAWL_OK"
+
+
+def test_names_with_a_slash_or_its_escape_are_independent(etcd, actor):
+    client = actor(etcd.url)
+    for name in ("k/a", "k%2Fa", "k"):
+        assert client.acquire(name, key=name, wait=0) == "PAWL_OK"
 
 
 def test_application_keys_are_not_locks(etcd):
@@ -682,6 +689,216 @@ def test_crashed_holders_locks_end_with_their_lease(etcd, actor):
     client.kill()
     assert len(leases(etcd)) < 60
     assert successor.acquire("k", key="k150", wait=15000) == "PAWL_OK"
+
+
+def test_lease_is_rounded_up_to_seconds(etcd, actor):
+    actor(etcd.url).hold("k", lease=60_001)
+    assert "TTL(61s)" in etcd.etcdctl("lease", "timetolive", f"{lease_of(etcd, 'k'):x}")
+
+
+@pytest.mark.parametrize("same_client", [False, True])
+def test_shared_lease_that_replaces_a_private_one_is_not_revoked(etcd, actor, same_client):
+    outer = actor(etcd.url)
+    inner = outer if same_client else actor(etcd.url)
+    share_a_lease(inner)
+    assert outer.acquire("outer", flags=NO_RENEW, owner=OWNER) == "PAWL_OK"
+    inner.hold("inner", lease=LONG_MS, owner=OWNER)
+    assert lease_of(etcd, "k") == lease_of(etcd, "other")
+    inner.release("inner")
+    outer.release("outer")
+    try_lock(etcd.url, "other", code=BUSY)
+
+
+def test_invalid_offset_refuses_acquires_and_changes_nothing(etcd, actor):
+    inner, outer = actor(etcd.url), actor(etcd.url)
+    outer.hold("k", owner=OWNER)
+    etcd.etcdctl("put", "pawl:token-offset", "text")
+    for key in ("k", "free"):
+        assert inner.acquire(key, key=key, lease=LONG_MS, owner=OWNER) == "PAWL_EVERSION"
+    await_entries(etcd, 0, "free/")
+    assert entries(etcd)
+
+
+# ---- Late messages ----
+
+DATA, HEADERS, RST_STREAM, END_STREAM = 0, 1, 3, 1  # HTTP/2's frame types, and a flag
+# Patterns of messages. They follow the encoding of etcd.proto.
+LEASE_GRANT = rb"^.{5}\x08\x90\x1c$"  # for LONG_MS
+WATCH = rb"^.{5}\n.\n.k/"
+WATCH_CREATED = rb"\x18\x01$"
+DELETION = rb"\x08\x01\x12.\n.k/"
+LIST = rb"k/.*token-offset"
+CREATE = rb"pawl:aborted-.*pawl2 "
+ABORT = rb"pawl:aborted-(?!.*pawl2 )"
+
+
+class Delay:
+    """The next message that matches the pattern, and those behind it in the same call."""
+
+    def __init__(self, proxy, pattern, to_server):
+        self.proxy, self.pattern, self.to_server = proxy, pattern, to_server
+        self.call, self.frames = None, b""
+
+    def wait(self):
+        """Returns the client's socket and the server's."""
+        await_true(lambda: self.frames, f"a message with {self.pattern}")
+        return self.proxy.pairs[self.call[0]]
+
+    def fail(self):
+        """End the call for the client only."""
+        self.wait()[0].sendall(struct.pack(">xHBx4s4x", 4, RST_STREAM, self.call[1]))
+
+    def deliver(self):
+        sink = self.wait()[self.to_server]
+        with self.proxy.lock:
+            self.proxy.delays.remove(self)
+            sink.sendall(self.frames)
+
+    def complete(self):
+        self.deliver()
+        await_true(lambda: self.call in self.proxy.completed, "the reply")
+
+
+class DelayingProxy(Proxy):
+    """Delays single gRPC calls, while the others on the connection continue."""
+
+    def __init__(self, etcd):
+        super().__init__(etcd.members[0].port)
+        self.delays, self.completed, self.lock = [], set(), threading.Lock()
+        self.url = f"etcd://127.0.0.1:{self.port}?{PATIENT}"
+
+    def delay(self, pattern, to_server=True):
+        self.delays.append(delay := Delay(self, pattern, to_server))
+        return delay
+
+    def receive(self, source):
+        header = source.recv(9, socket.MSG_WAITALL)
+        is_preface = header.startswith(b"PRI")
+        length = 15 if is_preface else int.from_bytes(header[:3], "big")
+        return header + source.recv(length, socket.MSG_WAITALL)
+
+    def change(self, number, to_server, data):
+        call = (number, data[5:9])
+        if data[3] == HEADERS and data[4] & END_STREAM:
+            self.completed.add(call)
+        with self.lock:
+            for delay in self.delays:
+                if data[3] != DATA or delay.to_server != to_server:
+                    continue
+                if not delay.call and re.search(delay.pattern, data[9:], re.S):
+                    delay.call = call
+                if delay.call == call:
+                    delay.frames += data
+                    return b""
+        return data
+
+
+@pytest.fixture
+def proxy(etcd):
+    with DelayingProxy(etcd) as running:
+        yield running
+
+
+def test_failed_lease_request_is_repeated(proxy, actor):
+    client, grant = actor(proxy.url), proxy.delay(LEASE_GRANT)
+    client.acq("k", lease=LONG_MS, wait=5000)
+    grant.fail()
+    assert client.got("k").result == "PAWL_OK"
+
+
+def test_lease_that_is_shorter_than_requested_is_not_used(etcd, proxy, actor):
+    client, grant = actor(proxy.url), proxy.delay(LEASE_GRANT)
+    client.acq("k", lease=LONG_MS)
+    grant.wait()
+    grant.frames = grant.frames[:-1] + b"\x01"  # 144 s
+    grant.deliver()
+    assert client.got("k").result == "PAWL_OK"
+    assert "TTL(3600s)" in etcd.etcdctl("lease", "timetolive", f"{lease_of(etcd, 'k'):x}")
+
+
+def test_late_create_on_a_private_lease_leaves_no_orphan(etcd, proxy, actor):
+    client, create = actor(proxy.url), proxy.delay(b"pawl2 ")
+    client.acq("k", lease=LONG_MS, flags=NO_RENEW)
+    create.fail()
+    assert client.got("k").result == "PAWL_OK"
+    client.release("k")
+    create.complete()
+    await_entries(etcd, 0)
+
+
+def test_aborted_reentry_spares_the_owners_lock_on_the_same_lease(etcd, proxy, actor):
+    inner, outer = actor(proxy.url), actor(etcd.url)
+    token = outer.hold("k", owner=OWNER).token
+    inner.hold("first", lease=LONG_MS, owner=OWNER)
+    inner.release("first")
+    create, abort, read = proxy.delay(CREATE), proxy.delay(ABORT), proxy.delay(b"k/")
+    inner.acq("second", lease=LONG_MS, owner=OWNER)
+    create.fail()
+    abort.complete()
+    read.deliver()
+    assert inner.got("second").token == token
+
+
+def test_entry_of_a_late_create_is_written_again_before_its_grant(etcd, proxy, actor):
+    """The second attempt finds the entry of the first, whose abort is still on its way."""
+    client = actor(proxy.url)
+    first, second, abort = proxy.delay(CREATE), proxy.delay(CREATE), proxy.delay(ABORT)
+    client.acq("k", lease=LONG_MS)
+    first.fail()
+    second.wait()
+    first.complete()
+    second.deliver()
+    assert client.got("k").result == "PAWL_OK"
+    abort.complete()
+    try_lock(etcd.url, code=BUSY)
+
+
+def test_late_deletion_event_does_not_hide_the_owners_next_entry(etcd, proxy, actor):
+    holder, client = actor(etcd.url), actor(proxy.url)
+    holder.hold("old", owner=OWNER)
+    created, deletion = proxy.delay(WATCH_CREATED, False), proxy.delay(DELETION, False)
+    client.acq("first")
+    created.deliver()
+    holder.release("old")
+    holder.acq("new", owner=OWNER)
+    holder.await_waiters(1)
+    client.acq("second")
+    client.await_waiters(2)
+    listing = proxy.delay(LIST)
+    client.cancel("first")
+    assert holder.got("new").result == "PAWL_OK"
+    listing.wait()
+    deletion.deliver()
+    listing.complete()
+    client.await_waiters(1)
+    assert client.cancel("second") == "PAWL_ECANCELED"
+
+
+@pytest.mark.parametrize("change", ["release", "downgrade"])
+def test_reader_notices_a_change_before_its_watch_starts(etcd, proxy, actor, job, change):
+    holder, watch = actor(etcd.url), proxy.delay(WATCH)
+    holder.hold("k", owner=OWNER)
+    if change == "downgrade":
+        job(etcd.url, "--shared", "--owner", OWNER).token()
+    reader = job(proxy.url, "--shared", "--wait", f"{BEFORE_POLL_MS}ms")
+    watch.wait()
+    holder.release("k")
+    watch.deliver()
+    reader.token()
+
+
+@pytest.mark.parametrize("fault", ["late", "disconnected"])
+def test_waiter_notices_a_release_that_its_watch_missed(etcd, proxy, actor, fault):
+    holder, waiter, watch = actor(etcd.url), actor(proxy.url), proxy.delay(WATCH)
+    holder.hold("k")
+    waiter.acq("k", wait=BEFORE_POLL_MS)
+    watch.wait()
+    holder.release("k")
+    if fault == "late":
+        watch.deliver()
+    else:
+        proxy.cut()
+    assert waiter.got("k").result == "PAWL_OK"
 
 
 # ---- Batched renewals ----
