@@ -2,33 +2,50 @@
 
 import contextlib
 import socket
+import struct
 import subprocess
 import threading
+import time
 import uuid
 from pathlib import Path
 
 import pytest
 
-from actor import Actor
+from actor import NO_RENEW, Actor
 from cases import await_true
-from pawl_cli import BUSY, DENIED, LOST, UNREACHABLE, USAGE, Job, environment, pawl, try_lock
+from pawl_cli import (
+    BUSY,
+    DENIED,
+    LOST,
+    REFUSED,
+    UNREACHABLE,
+    USAGE,
+    Job,
+    environment,
+    pawl,
+    try_lock,
+)
 from proxy import Proxy
 from stores.base import free_port, process_tree
 from stores.zookeeper import JARS, ZooKeeper, java
 
 kazoo_client = pytest.importorskip("kazoo.client")
 NoNodeError = pytest.importorskip("kazoo.exceptions").NoNodeError
+make_acl = pytest.importorskip("kazoo.security").make_acl
 
 JAVA_SOURCES = Path(__file__).parent
-DELETE, GET_DATA, MULTI, CREATE2, CLOSE_SESSION = 2, 4, 14, 15, -11  # request types
+# Request types.
+DELETE, GET_DATA, SYNC, MULTI, CREATE2, CLOSE_SESSION = 2, 4, 9, 14, 15, -11
+BEFORE_POLL_MS = 4500  # a waiter with this timeout gets the lock only if it is notified
 
 
 class ClientProxy(Proxy):
     """cut_at: (request type, whether the server runs it). Disconnects at the next such request.
     on_request: called with each request before it is forwarded.
+    on_reply: called with each reply. Returns what to forward.
     """
 
-    cut_at = on_request = cut_reply = None
+    cut_at = on_request = on_reply = cut_reply = None
 
     def receive(self, source):
         length = source.recv(4, socket.MSG_WAITALL)
@@ -37,6 +54,7 @@ class ClientProxy(Proxy):
     def change(self, number, to_server, data):
         request_id = (number, data[4:8])
         if not to_server:
+            data = self.on_reply(data) if self.on_reply else data
             return None if request_id == self.cut_reply else data
         if self.on_request:
             self.on_request(data)
@@ -48,6 +66,10 @@ class ClientProxy(Proxy):
 
 def request_type(request):
     return int.from_bytes(request[8:12], "big", signed=True)
+
+
+def sets_watch(request):
+    return request_type(request) == GET_DATA and request[-1] == 1
 
 
 class Clients(contextlib.ExitStack):
@@ -82,9 +104,18 @@ class Clients(contextlib.ExitStack):
     def await_nodes(self, count, name="k"):
         await_true(lambda: len(self.nodes(name)) == count, f"{count} nodes", 30)
 
-    def proxy(self):
-        proxy = self.enter_context(ClientProxy(self.store.members[0].port))
+    def proxy(self, member=None):
+        proxy = self.enter_context(ClientProxy((member or self.store.members[0]).port))
         return proxy, self.store.url_for([proxy], self.chroot)
+
+    def actor_behind_proxy(self, member=None):
+        proxy, url = self.proxy(member)
+        return self.enter_context(Actor(url + "&command_timeout=10s")), proxy
+
+    def add_foreign_node(self, prefix="lock-", acl=None):
+        self.kazoo.ensure_path(f"{self.chroot}/k")
+        path = f"{self.chroot}/k/{prefix}"
+        return self.kazoo.create(path, acl=acl, ephemeral=True, sequence=True)
 
 
 def lost_create_reply_leaves_no_orphan(zk):
@@ -140,10 +171,7 @@ def timeout_does_not_end_the_session(zk):
 
 
 def predecessor_that_leaves_during_a_read_does_not_hide_the_holder(zk):
-    queue = [
-        zk.kazoo.create(f"{zk.chroot}/k/lock-", ephemeral=True, sequence=True, makepath=True)
-        for _ in range(12)
-    ]
+    queue = [zk.add_foreign_node() for _ in range(12)]
     proxy, url = zk.proxy()
     watches_holder = threading.Event()
 
@@ -164,7 +192,7 @@ def predecessor_that_leaves_during_a_read_does_not_hide_the_holder(zk):
 
 
 def waiter_whose_node_was_deleted_queues_again(zk):
-    holder = zk.kazoo.create(f"{zk.chroot}/k/lock-", ephemeral=True, sequence=True, makepath=True)
+    holder = zk.add_foreign_node()
     waiter = zk.contend()
     zk.await_nodes(2)
     assert not waiter.has_started(1.5)
@@ -306,10 +334,138 @@ def parent_of_another_library_is_kept(zk):
 def sequential_node_of_any_library_blocks(zk):
     zk.kazoo.ensure_path(f"{zk.chroot}/k/settings")
     for prefix in ("_c_1-__WRIT__", "_c_1-__READ__", "1__rlock__", ""):
-        node = zk.kazoo.create(f"{zk.chroot}/k/{prefix}", ephemeral=True, sequence=True)
+        node = zk.add_foreign_node(prefix)
         zk.assert_busy()
         zk.kazoo.delete(node)
     zk.next_token()
+
+
+def lost_create_does_not_adopt_the_holders_node(zk):
+    zk.contend().token()
+    client, proxy = zk.actor_behind_proxy()
+    proxy.cut_at = (CREATE2, False)
+    client.acq("k")
+    await_true(lambda: len(zk.nodes()) == 2 or client.find("got"), "the second attempt")
+    assert client.cancel("k") == "PAWL_ECANCELED"
+
+
+def canceled_acquire_without_a_reply_leaves_no_orphan(zk):
+    zk.kazoo.ensure_path(f"{zk.chroot}/k")
+    client, proxy = zk.actor_behind_proxy()
+
+    def cancel_and_disconnect(reply):
+        if b"/_c_" not in reply:
+            return reply
+        client.cancel("k")
+        return None
+
+    proxy.on_reply = cancel_and_disconnect
+    client.acq("k")
+    assert client.got("k").result == "PAWL_ECANCELED"
+    zk.await_nodes(0)
+
+
+def holder_is_notified_when_its_session_ends(zk):
+    client, proxy = zk.actor_behind_proxy()
+    client.hold("old")
+    proxy.cut_reply = (len(proxy.pairs) - 1, struct.pack(">i", 1))  # The client expects no reply.
+    proxy.pairs[-1][1].sendall(struct.pack(">iii", 8, 1, CLOSE_SESSION))
+    await_true(lambda: not client.holds("old"), "the loss")
+    assert client.check("old") == "PAWL_ELOST_EXPIRED"
+    client.hold("new")
+
+
+def lease_counts_from_the_last_heartbeat(zk):
+    """The session timeout is 30.5 s, and no heartbeat completes in the second before the write."""
+    zk.kazoo.ensure_path(f"{zk.chroot}/k")
+    client, proxy = zk.actor_behind_proxy()
+    is_sent = threading.Event()
+    proxy.on_request = lambda request: request_type(request) == CREATE2 and is_sent.set()
+    proxy.on_reply = lambda reply: is_sent.wait() and reply
+    time.sleep(1)
+    client.hold("k")
+    assert int(client.query("remaining", "k")[0]) < 29500
+
+
+def write_to_a_node_of_another_session_renews_nothing(zk):
+    """A server accepts such a write just before it deletes the nodes of an expired session."""
+    client, proxy = zk.actor_behind_proxy()
+    client.hold("k", lease=1500)
+    session = struct.pack(">q", zk.kazoo.exists(f"{zk.chroot}/k/{zk.nodes()[0]}").ephemeralOwner)
+    proxy.on_reply = lambda reply: reply.replace(session, b"stranger")
+    await_true(lambda: not client.holds("k"), "the loss")
+
+
+def reentry_with_a_shorter_lease_uses_the_nodes_session(zk):
+    owner = "ab" * 16
+    with Actor(zk.url) as client:
+        client.hold("outer", owner=owner)
+        await_true(lambda: int(client.query("remaining", "outer")[0]) < 29500, "500 ms to pass")
+        assert client.acquire("inner", lease=5000, flags=NO_RENEW, owner=owner) == "PAWL_OK"
+
+
+def reader_keeps_waiting_for_a_writer(zk):
+    zk.contend().token()
+    reader = zk.contend("--shared")
+    zk.await_nodes(2)
+    assert not reader.has_started(0.3)
+
+
+def unreadable_holder_blocks_a_reader(zk):
+    zk.add_foreign_node(acl=[make_acl("world", "anyone", write=True)])
+    pawl(zk, "run", "--shared", "-n", "k", "--", "true", code=DENIED)
+
+
+def waiter_behind_an_unreadable_holder_does_not_spin(zk):
+    zk.add_foreign_node(acl=[make_acl("world", "anyone", write=True)])
+    client, proxy = zk.actor_behind_proxy()
+    requests = []
+    proxy.on_request = requests.append
+    client.acq("k")
+    await_true(lambda: any(map(sets_watch, requests)), "the watch")
+    for _ in range(5):
+        client.query("inspect", "other")
+    assert sum(map(sets_watch, requests)) == 1
+
+
+def holder_with_a_long_node_name_is_not_overlooked(zk):
+    """A watch on the truncated name would find no node, and report a release."""
+    zk.add_foreign_node("x" * 128)
+    assert "127 bytes" in try_lock(zk, code=REFUSED).err
+
+
+def invalid_offset_refuses_acquires(zk):
+    zk.kazoo.create(f"{zk.chroot}/pawl:token-offset", b"text", makepath=True)
+    with Actor(zk.url) as client:
+        assert client.acquire("k", wait=0) == "PAWL_EVERSION"
+
+
+def watch_is_set_again_after_a_write_and_a_reconnect(zk):
+    holder = zk.add_foreign_node()
+    zk.kazoo.set(holder, b"first value")
+    client, proxy = zk.actor_behind_proxy()
+    replies = []
+
+    def await_watches(count):
+        await_true(lambda: b"".join(replies).count(b" value") >= count, f"watch {count}")
+        client.query("inspect", "other")  # The client has then handled the reply.
+
+    proxy.on_reply = lambda reply: replies.append(reply) or reply
+    client.acq("k", wait=BEFORE_POLL_MS)
+    await_watches(1)
+    zk.kazoo.set(holder, b"second value")
+    await_watches(2)
+    proxy.cut()
+    await_watches(3)
+    zk.kazoo.delete(holder)
+    assert client.got("k").result == "PAWL_OK"
+
+
+def waiter_on_a_second_session_notices_a_release_before_its_watch(zk):
+    holder = zk.add_foreign_node()
+    client, proxy = zk.actor_behind_proxy()
+    proxy.on_request = lambda request: sets_watch(request) and zk.kazoo.delete(holder)
+    assert client.acquire("k", lease=20000, wait=BEFORE_POLL_MS) == "PAWL_OK"
 
 
 def renewals_that_are_due_together_take_few_transactions(zk):
@@ -368,6 +524,25 @@ def lost_reply_to_a_batch_keeps_its_locks(zk):
                 predecessor_that_leaves_during_a_read_does_not_hide_the_holder,
             ],
             id="requests",
+        ),
+        pytest.param(
+            [
+                lost_create_does_not_adopt_the_holders_node,
+                canceled_acquire_without_a_reply_leaves_no_orphan,
+                holder_is_notified_when_its_session_ends,
+                lease_counts_from_the_last_heartbeat,
+                write_to_a_node_of_another_session_renews_nothing,
+                reentry_with_a_shorter_lease_uses_the_nodes_session,
+                reader_keeps_waiting_for_a_writer,
+                unreadable_holder_blocks_a_reader,
+                waiter_behind_an_unreadable_holder_does_not_spin,
+                holder_with_a_long_node_name_is_not_overlooked,
+                invalid_offset_refuses_acquires,
+                watch_is_set_again_after_a_write_and_a_reconnect,
+                waiter_on_a_second_session_notices_a_release_before_its_watch,
+            ],
+            id="faults",
+            marks=pytest.mark.slow,
         ),
         pytest.param(
             [
@@ -506,16 +681,55 @@ class PartitionedEnsemble(ZooKeeper):
             link.close()
 
 
-@pytest.mark.slow
-def test_holder_on_an_isolated_follower_stops_before_the_next_grant():
+def try_on_a_lagging_follower_sees_a_release(zk, leader, follower):
+    link = zk.store.links[follower, leader]
+    holder = zk.add_foreign_node()
+    client, proxy = zk.actor_behind_proxy(follower)
+
+    def catch_up_at_sync(request):
+        if request_type(request) == SYNC:
+            link.silent = False
+
+    proxy.on_request = catch_up_at_sync
+    link.silent = True
+    zk.kazoo.delete(holder)
+    assert client.acquire("k", wait=0) == "PAWL_OK"
+
+
+def lagging_follower_does_not_hide_the_holder(zk, leader, follower):
+    """The first session carries the watches. The second, for another lease, lists the nodes."""
+    client, proxy = zk.actor_behind_proxy(follower)
+    proxy.target = leader.port
+    zk.store.links[follower, leader].silent = True
+    zk.add_foreign_node()
+    requests = []
+    proxy.on_request = requests.append
+    client.acq("k", lease=20000)
+    await_true(lambda: sum(map(sets_watch, requests)) > 1 or client.find("got"), "a second watch")
+    assert client.cancel("k") == "PAWL_ECANCELED"
+
+
+def holder_on_an_isolated_follower_stops_before_the_next_grant(zk, leader, follower):
     """The follower replies to reads for ten more ticks, which is longer than the session lives."""
-    with PartitionedEnsemble(tick_ms=1000) as store, Clients(store) as zk:
+    holder = zk.contend("--lease", "2s", url=zk.store.url_for([follower], zk.chroot))
+    first = holder.token()
+    job = Path(f"/proc/{list(process_tree(holder.pid))[-1]}")
+    zk.store.links[follower, leader].partitioned = True
+    assert zk.contend(url=zk.store.url_for([leader], zk.chroot)).token() > first
+    assert not job.exists()
+    assert holder.wait() == LOST
+
+
+@pytest.mark.slow
+def test_follower(subtests):
+    with PartitionedEnsemble(tick_ms=1000) as store:
         leader = store.leader()
         follower = next(member for member in store.members if member is not leader)
-        holder = zk.contend("--lease", "2s", url=store.url_for([follower]))
-        first = holder.token()
-        job = Path(f"/proc/{list(process_tree(holder.pid))[-1]}")
-        store.links[follower, leader].partitioned = True
-        assert zk.contend(url=store.url_for([leader])).token() > first
-        assert not job.exists()
-        assert holder.wait() == LOST
+        for scenario in (
+            try_on_a_lagging_follower_sees_a_release,
+            lagging_follower_does_not_hide_the_holder,
+            holder_on_an_isolated_follower_stops_before_the_next_grant,
+        ):
+            with subtests.test(scenario.__name__), Clients(store, f"/{uuid.uuid4()}") as zk:
+                scenario(zk, leader, follower)
+            store.links[follower, leader].silent = False
