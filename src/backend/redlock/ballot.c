@@ -1,3 +1,19 @@
+/* A ballot goes from VOTING through GRANTED and RELEASING to ENDED, and can skip states. These
+ * invariants hold after every call, reply and timer.
+ *
+ * 1. A ballot is granted only if a majority of the nodes has granted its token. A renewal succeeds
+ *    only if a majority has confirmed it. So two owners never rely on the lock at once.
+ * 2. While it is GRANTED, a majority is marked as present, so that its release will reach them.
+ *    Nothing is removed from a node before the release.
+ * 3. An acquire is sent only while it is VOTING. A restore is sent only while it is GRANTED, and
+ *    after a majority has confirmed the hold. So a lost or released hold is not written again.
+ * 4. At most one write and one removal are in flight to each node. Each keeps the ballot allocated.
+ * 5. If a write got no reply, its node stays present until it has confirmed a tombstone.
+ * 6. The tally of the release counts a node at most once, and only after its last write has ended.
+ * 7. While it is RELEASING, its timer is set, so a failed removal is retried. VOTING has no timer.
+ * 8. It has its hold until it has settled and all renewals have results. Only a release that has
+ * not settled can have a report due, and only such a release delays the owner's next acquire.
+ */
 #include "backend/redlock/ballot.h"
 
 #include <stdbool.h>
@@ -21,6 +37,7 @@
 #include "core/validity.h"
 #include "net/loop.h"
 #include "platform/platform.h"
+#include "util/invariant.h"
 #include "util/list.h"
 #include "util/map.h"
 #include "util/random.h"
@@ -91,11 +108,64 @@ struct renewal_round {
 
 static void send_release(struct vote *vote);
 
+/* ---- Invariants ---- */
+
+static bool has_granted(const struct vote *vote, uint64_t token)
+{
+    return !vote->writing && vote->write.reply.code == 0 && vote->write.reply.token == token;
+}
+
+static size_t count_grants(const struct pawli_ballot *ballot, uint64_t token)
+{
+    size_t count = 0;
+
+    for (size_t i = 0; i < ballot->quorum->n_voters; i++)
+        count += has_granted(&ballot->votes[i], token);
+    return count;
+}
+
+static void check_vote(const struct vote *vote)
+{
+    PAWL_INVARIANT(2, vote->ballot->state >= RELEASING || !(vote->releasing || vote->counted));
+    PAWL_INVARIANT(5,
+                   !vote->tombstone || vote->present ||
+                       (vote->removal.op == PAWLI_OP_RELEASE && vote->removal.release.tombstone));
+    PAWL_INVARIANT(6, !(vote->counted && vote->writing));
+}
+
+/* The rules about what may be sent or reported are checked where that happens. */
+static void check_invariants(const struct pawli_ballot *ballot)
+{
+    size_t n_present = 0, n_counted = 0, n_requests = 0;
+
+    if (!PAWL_CHECK_INVARIANTS)
+        return;
+    for (size_t i = 0; i < ballot->quorum->n_voters; i++) {
+        const struct vote *vote = &ballot->votes[i];
+
+        check_vote(vote);
+        n_present += vote->present;
+        n_counted += vote->counted;
+        n_requests += (size_t)vote->writing + vote->releasing;
+    }
+    PAWL_INVARIANT(2, ballot->state != GRANTED || n_present >= ballot->quorum->majority);
+    PAWL_INVARIANT(4, ballot->refs >= n_requests + (ballot->state != ENDED));
+    PAWL_INVARIANT(6, ballot->tally.n_replies == n_counted);
+    PAWL_INVARIANT(7, ballot->state != RELEASING || pawli_timer_is_set(&ballot->timer));
+    PAWL_INVARIANT(7, ballot->state != VOTING || !pawli_timer_is_set(&ballot->timer));
+    PAWL_INVARIANT(8, (ballot->hold != NULL) == (ballot->hold_users > 0));
+    PAWL_INVARIANT(8, ballot->settled ? ballot->state >= RELEASING : ballot->hold != NULL);
+    PAWL_INVARIANT(8, !ballot->must_report || (ballot->state == RELEASING && !ballot->settled));
+    PAWL_INVARIANT(8, ballot->released_ns == 0 || ballot->must_report);
+}
+
 /* ---- Lifetime ---- */
 
 static void ballot_unref(struct pawli_ballot *ballot)
 {
-    if (--ballot->refs > 0)
+    ballot->refs--;
+    check_invariants(ballot);
+    if (ballot->refs > 0)
         return;
     free(ballot->key);
     free(ballot);
@@ -183,7 +253,7 @@ static void on_write_reply(struct pawli_request *req)
     if (reply->token > quorum->last_token)
         quorum->last_token = reply->token;
 
-    if (ballot->state == VOTING && !quorum->closing)
+    if (ballot->state == VOTING)
         ballot->events->voted(ballot->hold, vote->voter, reply);
     else if (ballot->state == RELEASING)
         send_release(vote);
@@ -195,6 +265,9 @@ static void on_write_reply(struct pawli_request *req)
 
 static void send_write(struct vote *vote, const struct pawli_request *req)
 {
+    PAWL_INVARIANT(3, vote->ballot->state ==
+                          (req->vote.action == PAWLI_VOTE_RESTORE ? GRANTED : VOTING));
+    PAWL_INVARIANT(4, !vote->writing);
     vote->write = *req;
     vote->writing = true;
     vote->voter->n_ballot_requests++;
@@ -210,6 +283,7 @@ void pawli_ballot_acquire(struct pawli_ballot *ballot, unsigned action, uint64_t
     req.hold.max_lifetime_ms = ballot->hold->max_lifetime_ms;
     for (size_t i = 0; i < ballot->quorum->n_voters; i++)
         send_write(&ballot->votes[i], &req);
+    check_invariants(ballot);
 }
 
 /* Limits a grant to what one more node has confirmed. */
@@ -230,17 +304,15 @@ struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot, uint64_
                                  .sent_ns = ballot->sent_ns,
                                  .ttl_ms = ballot->lease_ms };
 
-    for (size_t i = 0; i < ballot->quorum->n_voters; i++) {
-        const struct pawli_reply *reply = &ballot->votes[i].write.reply;
-
-        if (!ballot->votes[i].writing && reply->code == 0 && reply->token == grant.token)
-            limit_grant(&grant, reply);
-    }
+    for (size_t i = 0; i < ballot->quorum->n_voters; i++)
+        if (has_granted(&ballot->votes[i], token))
+            limit_grant(&grant, &ballot->votes[i].write.reply);
     return grant;
 }
 
 int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token, bool unanimous)
 {
+    PAWL_INVARIANT(1, count_grants(ballot, token) >= ballot->quorum->majority);
     if (pawli_map_add(&ballot->quorum->granted, &ballot->granted_node, token) < 0)
         return PAWL_ENOMEM;
     ballot->state = GRANTED;
@@ -250,6 +322,7 @@ int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token, bool unanim
      * nodes. */
     if (!unanimous)
         set_timer(ballot, PAWLI_STRAGGLER_NS);
+    check_invariants(ballot);
     return 0;
 }
 
@@ -260,6 +333,7 @@ static void restore_missing(struct renewal_round *round)
     struct pawli_ballot *ballot = round->ballot;
     struct pawli_request req = request_for(ballot, PAWLI_VOTE_RESTORE, on_write_reply);
 
+    PAWL_INVARIANT(3, pawli_tally_count(&round->tally, 0) >= ballot->quorum->majority);
     req.hold.lease_ms = round->grant.ttl_ms;
     req.hold.max_lifetime_ms = round->grant.hard_deadline_ms;
     req.deadline_ns =
@@ -289,6 +363,7 @@ static void report_renewal(struct renewal_round *round)
         return;
     if (result == PAWL_ELOST_TAKEN && ballot->state != GRANTED)
         result = round->if_released;
+    PAWL_INVARIANT(1, result != 0 || pawli_tally_count(tally, 0) >= ballot->quorum->majority);
     round->renewal = NULL;
     renewal->done(renewal, result, round->grant.sent_ns, result == 0 ? round->grant.ttl_ms : 0,
                   pawli_is_error(result) ? tally->detail : NULL);
@@ -315,6 +390,7 @@ static void on_renewal_reply(struct pawli_request *req)
         restore_missing(round);
     if (round->renewal != NULL)
         report_renewal(round);
+    check_invariants(ballot);
     if (round->tally.n_replies == ballot->quorum->n_voters) {
         free(round);
         ballot_unref(ballot);
@@ -350,6 +426,7 @@ int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewa
         request->req.hold.holds = round->holds;
         pawli_redis_send(quorum->voters[i].store, &request->req);
     }
+    check_invariants(ballot);
     return 0;
 }
 
@@ -402,10 +479,13 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
                                        !lost && result.value > 0 ? PAWL_STILL_HELD : result.code,
                                        (int)result.value);
     }
-    if (!in_flight && (!present || pawli_boot_ns() >= ballot->give_up_ns))
+    if (!in_flight && (!present || pawli_boot_ns() >= ballot->give_up_ns)) {
         pawli_ballot_detach(ballot);
-    else if (final)
+        return;
+    }
+    if (final)
         settle(ballot);
+    check_invariants(ballot);
 }
 
 static void on_release_reply(struct pawli_request *req)
@@ -462,6 +542,7 @@ static void send_release(struct vote *vote)
         vote->removal.release = (struct pawli_release_args){ .min_hold_ms = ballot->min_hold_ms,
                                                              .tombstone = vote->tombstone };
     }
+    PAWL_INVARIANT(4, !vote->releasing);
     vote->releasing = true;
     vote->voter->n_ballot_requests++;
     ballot->refs++;
