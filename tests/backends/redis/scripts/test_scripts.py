@@ -1034,7 +1034,7 @@ class EveryScript(Case):
             self.assertEqual(self.command("ZCARD", self.s.queue), left, ttl_ms)
 
     def test_list_of_tested_scripts_is_complete(self):
-        # tests/backends covers barrier, switchover, refresh and vote, which need several servers.
+        # tests/backends covers barrier, switchover and refresh, which need several servers.
         self.assertEqual(
             set(TEXTS),
             {
