@@ -271,6 +271,19 @@ def test_administration_with_a_node_down(redlock, actor):
     assert "no majority" in pawl(reaching(redlock, 1, 2), "show", "stock").text
 
 
+def test_list_scans_a_majority(redlock):
+    pawl(reaching(redlock, 2, 3, 4), "acquire", "stock", code=0)
+    for node in redlock.members[2:]:
+        assert "stock" in pawl(redlock.url, "ls", code=0).out
+        node("ACL", "SETUSER", "default", "-scan")
+    assert pawl(redlock.url, "ls").code != 0
+
+
+def test_replica_acks_are_refused():
+    done = pawl("redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3?replica_acks=1", "ls")
+    assert "does not support replica_acks" in done.text
+
+
 def test_acquire_does_not_overtake_a_release_that_is_resent(redlock, actor):
     """The nodes do not have the release script yet."""
     client = actor(redlock.url)
