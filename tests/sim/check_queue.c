@@ -99,8 +99,9 @@ void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *loc
     /* If the server rejects the writes of a handoff, any client may acquire. */
     if (check->w->server.db.oom || check->w->server.db.misconf)
         return;
+    /* A waiter whose client has polled and then subscribed can have two entries. */
     for (int i = 0; i < lock->n_waiters; i++)
-        if (strcmp(lock->waiter[i].id, id) == 0)
+        if (strcmp(lock->waiter[i].id, id) == 0 && lock->waiter[i].ticket < ticket)
             ticket = lock->waiter[i].ticket;
     for (int i = 0; i < lock->n_waiters; i++)
         if (lock->waiter[i].lives && lock->waiter[i].ticket < ticket &&
