@@ -212,7 +212,7 @@ TEST(load_readers_of_a_free_lock_are_not_busy_after_the_shortest_wait)
     expect_all_hold_at_once(in_mode(PAWL_MODE_SHARED, 0, waiting_for(1, NULL)), 400);
 }
 
-/* A client that polls does not know yet that its first reader has got the lock. */
+/* The client may not know yet that its first reader has got the lock. */
 TEST(reader_behind_a_waiting_reader_is_not_busy_after_the_release)
 {
     REQUIRE(PAWL_CAP_SHARED);

@@ -59,6 +59,8 @@
 /* Acquires that have waited longer in the backlog yield to newer ones. Otherwise, under a lasting
  * overload, each would be sent just before its timeout, and none would succeed. */
 #define BACKLOG_DELAY_MAX_NS (1000 * PAWLI_NS_PER_MS)
+/* A view learns of a release within this time and two round trips, also if it polls. */
+#define VIEW_LAG_MAX_NS (500 * PAWLI_NS_PER_MS)
 /* How far the clocks of two clients may differ without shortening a minimum hold. */
 #define CLOCK_SKEW_MS 5000
 /* How often an acquire checks whether its owner's closed entry has gone. */
@@ -872,6 +874,15 @@ static bool has_try(const struct contender *c)
     return false;
 }
 
+/* The view may not know yet that this client's first waiter has got the lock. A reader or a
+ * semaphore holder could join it, so a wait that ends before the view is current needs a list. */
+static bool ends_before_view_is_current(const struct contender *c, const struct pawli_hold *hold)
+{
+    return hold->mode != PAWL_MODE_EXCLUSIVE &&
+           hold->deadline_ns - hold->started_ns <
+               VIEW_LAG_MAX_NS + 2 * c->store->stats.round_trip_ns;
+}
+
 /* Asks for a list with the next request, and lets the view use it unless it is getting another. */
 static void request_list(struct contender *c, enum pawli_ordered_op op)
 {
@@ -936,7 +947,8 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
         request->entry.mode = attempt->hold->base.mode;
         request->entry.limit = attempt->hold->base.limit;
         /* An entry behind this client's other waiters needs no list until they have left. */
-        request->lists = has_try(c) || (!view->is_listing && pawli_list_empty(&view->waiters));
+        request->lists = has_try(c) || ends_before_view_is_current(c, &attempt->hold->base) ||
+                         (!view->is_listing && pawli_list_empty(&view->waiters));
     }
     if (request->lists)
         request_list(c, op);

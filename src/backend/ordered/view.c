@@ -32,8 +32,6 @@
 /* A client knows when it removes an entry, so it watches its own entries only if the queue stalls.
  */
 #define STALLED_QUEUE_NS (100 * PAWLI_NS_PER_MS)
-/* A transport that wants its next list this soon learns of releases only from lists. */
-#define POLLING_MAX_NS (200 * PAWLI_NS_PER_MS)
 
 struct deletion {
     char key[PAWLI_ENTRY_KEY_SIZE];
@@ -313,7 +311,6 @@ void pawli_view_add_waiter(struct pawli_view *view, struct pawli_waiter *waiter)
         next = next->prev;
     pawli_list_append(next, &waiter->link);
     waiter->is_new = view->has_new_waiters = true;
-    waiter->added_ns = pawli_boot_ns();
     view->store->n_waiters++;
     update_at(view, 0);
 }
@@ -350,17 +347,10 @@ static size_t advance(struct pawli_view *view)
     return view->n_entries;
 }
 
-/* The first waiter has to wait, and therefore all of them do. But if the view polls, that waiter
- * may have got the lock since the last list. Unless it is exclusive, there may then be room for a
- * later waiter too, which must not time out as busy before the next list. */
+/* The first waiter has to wait, and therefore all of them do. */
 static void notify_new_waiters(struct pawli_view *view)
 {
-    bool needs_later_list = view->list_again_ns != 0 && view->list_again_ns <= POLLING_MAX_NS &&
-                            waiter_at(view->waiters.next)->entry->mode != PAWL_MODE_EXCLUSIVE;
-
     FOR_EACH (struct pawli_waiter, waiter, &view->waiters, link) {
-        if (needs_later_list && waiter->added_ns > view->listed_ns)
-            return;
         if (waiter->is_new)
             waiter->notify(waiter, PAWLI_WAITER_BLOCKED);
         waiter->is_new = false;

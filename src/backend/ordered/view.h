@@ -32,7 +32,6 @@ struct pawli_waiter {
     void (*notify)(struct pawli_waiter *waiter, enum pawli_waiter_event event);
     struct pawli_list link;
     bool is_new;
-    int64_t added_ns;
 };
 
 struct pawli_view {

@@ -648,6 +648,35 @@ static void late_event_does_not_hide_the_owners_next_entry(void **state)
     stop();
 }
 
+static void short_wait_gets_a_permit_whose_release_its_client_has_not_seen(void **state)
+{
+    (void)state;
+    for (int variant = 0; variant < 3; variant++) {
+        start(0, (struct settings){ .has_sessions = variant == 1,
+                                    .has_no_watches = variant == 2,
+                                    .n_clients = 2,
+                                    .delay_max_ns = MS });
+        world.clients[1].event_delay_ns = 400 * MS;
+        struct job *holders[] = { job_start(job_new(0, 2, 3000 * MS)),
+                                  job_start(job_new(0, 2, 3000 * MS)) };
+        world_run(20 * MS);
+        struct job *waiter = job_start(job_new(1, 2, 3000 * MS));
+        world_run(20 * MS);
+        release(holders[0], 0);
+        release(holders[1], 0);
+        world_run(5 * MS);
+        assert_true(world.queue_len == 1 && waiter->state == ACQUIRING);
+
+        struct job *hasty = job_new(1, 2, 3000 * MS);
+        hasty->hold.deadline_ns = world.now_ns + MS;
+        hasty->hold.attempt_until_ns = world.now_ns + 1000 * MS;
+        job_start(hasty);
+        world_run(500 * MS);
+        assert_true(hasty->state == HOLDING);
+        stop();
+    }
+}
+
 static void waiter_whose_entry_was_deleted_queues_again(void **state)
 {
     (void)state;
@@ -1209,6 +1238,7 @@ int main(void)
         cmocka_unit_test(sessions_with_lost_messages),
         cmocka_unit_test(crashed_waiter_does_not_block_free_permits),
         cmocka_unit_test(late_event_does_not_hide_the_owners_next_entry),
+        cmocka_unit_test(short_wait_gets_a_permit_whose_release_its_client_has_not_seen),
         cmocka_unit_test(waiter_whose_entry_was_deleted_queues_again),
         cmocka_unit_test(renewal_after_a_loss_does_not_use_the_owners_next_entry),
         cmocka_unit_test(handoff_after_a_long_wait_has_the_full_lease),
