@@ -7,11 +7,14 @@ on: workflow_call
 permissions:
   contents: read
 
+env:
+  TEST_JOBS: "4" # as in .ci/run
+
 jobs:
   tests:
     runs-on: ubuntu-latest
     container: ${{ matrix.image }}
-    timeout-minutes: 60
+    timeout-minutes: 90
     strategy:
       fail-fast: false
       matrix:
@@ -32,7 +35,8 @@ jobs:
           PIPX_BIN_DIR=/usr/local/bin pipx install "ruff$(grep -o '==[0-9.]*' ruff.toml)"
       - run: ./dev lint
         if: matrix.image == 'debian:12'
-      - run: ./dev test --all
+      - run: ./dev test
+      - run: ./dev test --slow
       - run: ./dev test --overload
 
   sanitizers:

@@ -86,8 +86,8 @@ jobs:
         if: runner.os == 'Windows'
         run: |
           /c/msys64/usr/bin/pacman -Sy --noconfirm mingw-w64-ucrt-x86_64-{gcc,cmocka}
-          echo C:/msys64/ucrt64/bin >>"$GITHUB_PATH"
           choco install -y memurai-developer
+          echo "PAWL_REDIS_SERVER=$PROGRAMFILES/Memurai/memurai.exe" >>"$GITHUB_ENV"
       - name: Enable AOF, without which the store does not count as healthy
         shell: python
         run: |
@@ -98,6 +98,8 @@ jobs:
           assert reply == b"+OK\r\n", reply
       - name: Conformance
         run: |
+          # On Windows, GITHUB_PATH would come after Git's folders, whose DLLs have the same names.
+          export PATH="/c/msys64/ucrt64/bin:$PATH"
           cp ${{ matrix.library }} .
           cc -Iinclude -Itests tests/conformance/*.c tests/lib/{events,timing}.c \
             ${{ matrix.library }} ${{ matrix.link }} -lcmocka -o conformance
@@ -145,6 +147,8 @@ jobs:
           merge-multiple: true
           path: build-dist
       - run: ./dev dist --pack
+        env:
+          PAWL_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
       - uses: actions/upload-artifact@v4
         with:
           name: packages

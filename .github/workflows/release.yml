@@ -35,7 +35,11 @@ jobs:
         with:
           name: packages
           path: packages
-      - run: gh release create "$GITHUB_REF_NAME" --draft --notes-file CHANGELOG.md packages/*
+      - name: Create the draft, or update it after a failed platform was run again
+        run: |
+          gh release view "$GITHUB_REF_NAME" ||
+            gh release create "$GITHUB_REF_NAME" --draft --notes-file CHANGELOG.md
+          gh release upload "$GITHUB_REF_NAME" --clobber packages/*
         env:
           GH_TOKEN: ${{ github.token }}
 

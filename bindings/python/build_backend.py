@@ -69,6 +69,9 @@ def metadata(license_expression, license_files, dynamic=()):
         ("Classifier", "Typing :: Typed"),
         ("Description-Content-Type", "text/markdown"),
     ]
+    # The release workflow knows where the project is hosted.
+    if url := os.environ.get("PAWL_SOURCE_URL"):
+        fields.append(("Project-URL", f"Source, {url}"))
     header = "".join(f"{name}: {value}\n" for name, value in fields)
     return f"{header}\n".encode() + (HERE / PROJECT["readme"]).read_bytes()
 

@@ -12,7 +12,7 @@ public sealed class AdapterTests : IDisposable
 
     public AdapterTests()
     {
-        multiplexer = ConnectionMultiplexer.Connect($"!{redis.SocketPath},connectTimeout=60000,syncTimeout=60000");
+        multiplexer = ConnectionMultiplexer.Connect($"{redis.EndPoint},connectTimeout=60000,syncTimeout=60000");
         services = new ServiceCollection()
             .AddPawlDistributedLock(redis.Url, options => (options.WaitTimeout, options.MaxHold) = (Short, Seconds(3)))
             .BuildServiceProvider();

@@ -14,7 +14,7 @@ public sealed class MigrationTests : IDisposable
 
     public MigrationTests()
     {
-        multiplexer = ConnectionMultiplexer.Connect($"!{redis.SocketPath},connectTimeout=60000,syncTimeout=60000");
+        multiplexer = ConnectionMultiplexer.Connect($"{redis.EndPoint},connectTimeout=60000,syncTimeout=60000");
         database = multiplexer.GetDatabase();
     }
 

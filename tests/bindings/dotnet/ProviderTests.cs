@@ -30,7 +30,7 @@ public sealed class ProviderTests : IDisposable
         redis.Send("CONFIG SET requirepass x");
         using var denied = Connect(redis.Url);
         await Fails<LockAccessDeniedException>(() => denied.AcquireAsync("k"));
-        using var unreachable = Connect(redis.Url + ".missing?connect_timeout=100ms");
+        using var unreachable = Connect("redis://127.0.0.1:1?connect_timeout=100ms");
         await Assert.ThrowsAsync<LockStoreException>(() => unreachable.CanEnter("k"));
     }
 

@@ -50,7 +50,7 @@ public sealed class RegistrationTests
     public async Task AMissingAddressStopsTheHostButAnOutageDoesNot()
     {
         await Assert.ThrowsAsync<OptionsValidationException>(() => StartAsync(services => services.AddPawl(url: null)));
-        using var host = await StartAsync(services => services.AddPawl("redis+unix:///missing.sock"));
+        using var host = await StartAsync(services => services.AddPawl("redis://127.0.0.1:1"));
     }
 
     [Fact]

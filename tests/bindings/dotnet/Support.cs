@@ -1,5 +1,6 @@
 using System.Collections.Concurrent;
 using System.Diagnostics;
+using System.Net;
 using System.Net.Sockets;
 using System.Runtime.CompilerServices;
 using System.Text;
@@ -78,29 +79,35 @@ sealed class Section
     }
 }
 
-/// <summary>A private Redis server on a Unix socket.</summary>
+/// <summary>A private Redis server on a free port.</summary>
 sealed class RedisServer : IDisposable
 {
+    private readonly Socket reservation = new(AddressFamily.InterNetwork, SocketType.Stream, ProtocolType.Tcp);
     private readonly DirectoryInfo folder;
     private readonly Process process;
 
     public RedisServer()
     {
-        Assert.SkipWhen(OperatingSystem.IsWindows(), "Redis for Windows has no Unix sockets.");
+        var program = Environment.GetEnvironmentVariable("PAWL_REDIS_SERVER");
+        Assert.SkipWhen(program is null && OperatingSystem.IsWindows(), "Set PAWL_REDIS_SERVER to a port of Redis 7, such as memurai.exe.");
+        reservation.Bind(new IPEndPoint(IPAddress.Loopback, 0));
+        EndPoint = (IPEndPoint)reservation.LocalEndPoint!;
+        if (!OperatingSystem.IsLinux()) // Only Linux lets the server listen while the port stays reserved.
+            reservation.Dispose();
         folder = Directory.CreateTempSubdirectory("pawl-test-");
-        process = Process.Start(Environment.GetEnvironmentVariable("PAWL_REDIS_SERVER") ?? "redis-server",
-            ["--port", "0", "--unixsocket", SocketPath, "--dir", folder.FullName, "--save", "", "--logfile", "log"]);
+        process = Process.Start(program ?? "redis-server",
+            ["--bind", "127.0.0.1", "--port", $"{EndPoint.Port}", "--dir", folder.FullName, "--save", "", "--logfile", "log"]);
         Assert.True(SpinWait.SpinUntil(Accepts, Long), "Redis did not start");
     }
 
-    public string SocketPath => Path.Combine(folder.FullName, "s");
-    public string Url => $"redis+unix://{SocketPath}";
+    public IPEndPoint EndPoint { get; }
+    public string Url => $"redis://{EndPoint}";
 
     /// <summary>Sends an inline command, and returns the first line of the reply.</summary>
     public string? Send(string command)
     {
-        using var socket = new Socket(AddressFamily.Unix, SocketType.Stream, ProtocolType.Unspecified);
-        socket.Connect(new UnixDomainSocketEndPoint(SocketPath));
+        using var socket = new Socket(AddressFamily.InterNetwork, SocketType.Stream, ProtocolType.Tcp);
+        socket.Connect(EndPoint);
         socket.Send(Encoding.UTF8.GetBytes(command + "\r\n"));
         return new StreamReader(new NetworkStream(socket)).ReadLine();
     }
@@ -114,6 +121,7 @@ sealed class RedisServer : IDisposable
     public void Dispose()
     {
         Kill();
+        reservation.Dispose();
         folder.Delete(recursive: true);
     }
 
