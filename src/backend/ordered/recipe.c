@@ -612,7 +612,7 @@ static void apply_list(struct contender *c)
 
 static int apply_entry(struct contender *c, const struct pawli_entry *entry)
 {
-    bool is_new = entry->created != c->entry.created, same_session;
+    bool same_session;
     char *value;
 
     if (entry->created == 0 || entry->created != c->entry.created)
@@ -635,8 +635,9 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
     check_overdue(c, entry);
     transition(c, FOUND);
     /* An entry that another process of the owner has created is not at the end of the queue. It may
-     * hold the lock, although the view still has the previous holder ahead of it. */
-    if (is_new && !c->request.lists) {
+     * hold the lock, although the view still has the previous holder ahead of it. A write as a
+     * waiter would then restart its maximum hold, so a new hold lists first. */
+    if (c->state == QUEUED && !c->request.lists) {
         FOR_EACH_HOLD (h, c)
             c->must_list |= h->state == ACQUIRING && !pawli_record_has_hold(&c->record, h->base.id);
     }
@@ -1106,10 +1107,6 @@ static void send_first_request(struct contender *c, struct hold *h, int64_t *wak
 static int64_t next_write_ns(const struct contender *c, const struct hold *h)
 {
     if (entry_is_closed(c))
-        return PAWLI_NEVER;
-    /* The entry is from another process of the owner, and may hold the lock. A write as a waiter
-     * would restart its maximum hold, so the new hold waits until the position is known. */
-    if (c->state == QUEUED && h->sent_ns == 0)
         return PAWLI_NEVER;
     if (c->state == HOLDING || h->sent_ns == 0)
         return 0;
