@@ -106,9 +106,9 @@ def test_missing_replica_is_explained(primary):
 
 @pytest.mark.slow
 def test_late_acknowledgement_counts(primary, link):
-    """The lag is longer than any single WAIT."""
+    """The lag is longer than any single WAIT, which lasts for half of the command timeout."""
     link.lag_s = 1
-    with Actor(f"{primary.url}?replica_acks=1") as actor:
+    with Actor(f"{primary.url}?replica_acks=1&command_timeout=1500ms") as actor:
         actor.acq("a", lease=12000, wait=20000)
         assert actor.got("a").result == "PAWL_OK" and actor.got("a").took >= 1
         end = actor.got("a").at + 12
