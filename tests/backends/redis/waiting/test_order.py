@@ -61,8 +61,8 @@ class Cost(harness.Case):
         actors[0].hold("h")
         for i, actor in enumerate(actors[1:]):
             actor.send("line", f"a{i}.", harness.FIFO_WAITERS, "k", 30000, 60000, 0)
-        self.await_queued(n)
-        before = self.stats()
+            self.await_queued((i + 1) * harness.FIFO_WAITERS)
+        start, before = time.monotonic(), self.stats()
         actors[0].send("rel", "h")
         for i, actor in enumerate(actors[1:]):
             for j in range(harness.FIFO_WAITERS):
@@ -71,7 +71,9 @@ class Cost(harness.Case):
         calls = {name: after.get(name, 0) - before.get(name, 0) for name in after}
         scripts = calls.get("evalsha", 0) + calls.get("eval", 0)
         published = calls.get("publish", 0)
-        self.assertLessEqual((scripts - n_clients) / n, 1.1)  # each confirms its first handoff
+        # Each client confirms its first handoff, and sends two heartbeats per second until then.
+        n_heartbeats = n_clients * (1 + 2 * (time.monotonic() - start))
+        self.assertLessEqual((scripts - n_heartbeats) / n, 1.1)
         # A handoff to the releaser's own waiter is in the reply and needs no message.
         self.assertLessEqual(published, n)
         self.assertEqual([event.result for event in self.grants()], ["PAWL_OK"] * (n + 1))
