@@ -11,6 +11,7 @@
 #include "core/options.h"
 #include "fuzz.h"
 #include "peer_world.h"
+#include "util/printable.h"
 
 #define REQUESTS_MAX 24
 #define ID "115f33757fd23752866bd023f0fc7db9"
@@ -102,8 +103,13 @@ static void on_log(void *arg, enum pawl_log_level level, const char *line)
 {
     (void)arg;
     (void)level;
-    for (const char *c = line; *c != '\0'; c++)
-        FUZZ_CHECK(*c >= ' ' && *c <= '~');
+    while (*line != '\0') {
+        uint32_t point = 0;
+        size_t n = pawli_utf8_read(line, strlen(line), &point);
+
+        FUZZ_CHECK(n > 0 && !pawli_utf8_is_control(point));
+        line += n;
+    }
 }
 
 static void on_flush(void *arg)
