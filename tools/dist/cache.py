@@ -1,11 +1,14 @@
 """The cache of ./dev dist, which all clones share: toolchain, sources and built dependencies."""
 
+import atexit
 import fcntl
+import functools
 import hashlib
 import os
 import shutil
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 ROOT = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "pawl"
@@ -66,10 +69,15 @@ def conda(name, *arguments):
     return folder(name, arguments, install)
 
 
+@functools.cache
 def use_toolchain():
     """Put zig, Meson and LLVM's tools in PATH. Debian 12's Meson is too old for zig's linker."""
     tools = conda("toolchain", ZIG, "meson=1.12", "lld=20", "llvm-tools=20")
     os.environ["PATH"] = f"{tools}/bin:{os.environ['PATH']}"
-    os.environ["ZIG_GLOBAL_CACHE_DIR"] = os.environ["ZIG_LOCAL_CACHE_DIR"] = str(ROOT / "zig")
+    os.environ["ZIG_GLOBAL_CACHE_DIR"] = str(ROOT / "zig")
+    # For Windows and macOS, zig 0.15 copies each object out of its local cache, and fails if the
+    # target is on another file system. This cache serves everything that is built in TMPDIR.
+    os.environ["ZIG_LOCAL_CACHE_DIR"] = local_cache = tempfile.mkdtemp(prefix="pawl-zig-")
+    atexit.register(shutil.rmtree, local_cache)
     for variable in ["CC", "CFLAGS", "CPPFLAGS", "LDFLAGS", "PKG_CONFIG_PATH"]:
         os.environ.pop(variable, None)  # they are meant for the native compiler

@@ -74,6 +74,8 @@ def compile_static(target, ssl_prefix, pq_prefix, prefix):
     # Meson reads a cross file only once, so a change to it needs a new folder.
     inputs = (ssl_prefix, pq_prefix, prefix, inspect.getsource(write_cross_file))
     folder = DIST / target.name / f"meson-{cache.digest(inputs)}"
+    # zig's local cache must be on the file system of the objects: see use_toolchain().
+    env = dict(os.environ, PKG_CONFIG_LIBDIR=str(folder), ZIG_LOCAL_CACHE_DIR=str(folder / "zig"))
     if not (folder / "build.ninja").exists():
         folder.mkdir(parents=True, exist_ok=True)
         write_cross_file(target, folder, ssl_prefix, pq_prefix, prefix)
@@ -91,9 +93,9 @@ def compile_static(target, ssl_prefix, pq_prefix, prefix):
             "-Detcd=enabled",
             "-Dpostgresql=enabled",
             f"-Dzookeeper={'enabled' if target.has_zookeeper else 'disabled'}",
-            env=dict(os.environ, PKG_CONFIG_LIBDIR=str(folder)),
+            env=env,
         )
-    cache.run("ninja", "-C", folder, "--quiet", "-k0", f"-j{cache.JOBS}", "src/libpawl.a")
+    cache.run("ninja", "-C", folder, "--quiet", "-k0", f"-j{cache.JOBS}", "src/libpawl.a", env=env)
     return folder / "src/libpawl.a"
 
 
