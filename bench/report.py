@@ -16,6 +16,10 @@ COLUMNS = {
     "arrivals_s": "Arrivals/s",
     "grants_s": "Grants/s",
     "of_capacity": "Share of capacity",
+    "served": "Other carts served",
+    "cart_wait_ms": "Their median wait, ms",
+    "sales_s": "Sales/s",
+    "requests_s": "Requests/s",
     "late_ms": "Latest refusal, ms late",
     "errors": "Store errors",
     "held": "Held locks",
@@ -47,6 +51,7 @@ COLUMNS = {
 GROUPS = {
     "dotnet": ".NET",
     "flash_sale": "Flash sale",
+    "shop": "Carts during a sale",
     "python": "Python",
     "postgresql": "PostgreSQL",
     "redis": "Redis",
@@ -63,7 +68,7 @@ GROUPS = {
     "held": "Held locks",
 }
 LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
-    "Grants/s": ["grants_s"],
+    "Grants/s": ["grants_s", "sales_s"],
     "Longest wait": ["max_wait_ms", "total_ms"],
     "Client CPU": ["client_us", "client_ms"],
     "Server CPU": ["server_us", "server_ms"],
@@ -100,7 +105,9 @@ def cell(samples, column):
         return f"{sum(values)} of {len(values)}"
     if column == "of_capacity":
         return f"{median(values):.2f}"
-    if column in ("requests", "renewal_requests"):
+    if column == "served":
+        return f"{100 * median(values):.1f} %"
+    if column in ("requests", "renewal_requests", "sales_s"):
         return f"{median(values):.1f}"
     if column in ("grants_s", "renewal_ms") and len(values) > 1:
         return f"{median(values):,.0f} ({min(values):,.0f} to {max(values):,.0f})"
@@ -137,9 +144,10 @@ def loss(candidates, column):
     ]
     if not peers or not figures.get("pawl"):
         return ""
-    best, name = max(peers) if column == "grants_s" else min(peers)
+    is_rate = column in LOSS_COLUMNS["Grants/s"]
+    best, name = max(peers) if is_rate else min(peers)
     ratio = figures["pawl"] / best
-    is_behind = ratio < 1 / TIE if column == "grants_s" else ratio > TIE
+    is_behind = ratio < 1 / TIE if is_rate else ratio > TIE
     return f"{ratio:.2f} × {name}" if is_behind else ""
 
 

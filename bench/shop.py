@@ -19,6 +19,7 @@ HERE = Path(__file__).resolve().parent
 sys.path[:0] = [str(HERE / "lib"), str(HERE.parent / "tests/lib")]
 
 import dotnet_sdk  # noqa: E402
+import results  # noqa: E402
 from bindings import PostgreSQLDriver, RedisDriver  # noqa: E402
 from stores.postgresql import PostgreSQL  # noqa: E402
 from stores.redis import Redis  # noqa: E402
@@ -28,7 +29,12 @@ WORK_MS = 40
 ORDINARY_RATE = 15
 STORES = ("Redis", "PostgreSQL")
 LIBRARIES = ("pawl", "script", "DistributedLock")
-SALES = {"first": [0], "middle": [100], "last": [199], "two": [100, 150]}  # where the names sort
+SALES = {  # name: title, and the places of the products in the sorted catalogue
+    "first": ("the first product", [0]),
+    "middle": ("one product", [100]),
+    "last": ("the last product", [199]),
+    "two": ("two products", [100, 150]),
+}
 
 
 def requests_per_second(server):
@@ -42,7 +48,7 @@ def requests_per_second(server):
 
 
 def measure(store, library, products, load):
-    """Return the cells of a row."""
+    """Return a sample, with the columns of report.py."""
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(N_PROCESSES) as pool:
         if store == "Redis":
             server, driver_type = stack.enter_context(Redis()).members[0], RedisDriver
@@ -60,13 +66,14 @@ def measure(store, library, products, load):
         running = pool.map(
             lambda d: d.request("shop", library, *rates, WORK_MS, *products), drivers
         )
-        requests = requests_per_second(server) if store == "Redis" else "–"
+        sample = {"requests_s": requests_per_second(server)} if store == "Redis" else {}
         replies = list(running)
     sales_s, errors, refused = (sum(reply[i] for reply in replies) for i in range(3))
     waits_ms = [wait for reply in replies for wait in reply[3:]]
     served = len(waits_ms) / max(len(waits_ms) + refused, 1)
-    median_ms = round(statistics.median(waits_ms)) if waits_ms else "–"
-    return f"{served:.1%}", median_ms, f"{sales_s:.1f}", requests, int(errors)
+    if waits_ms:
+        sample["cart_wait_ms"] = statistics.median(waits_ms)
+    return sample | {"served": round(served, 3), "sales_s": round(sales_s, 1), "errors": errors}
 
 
 def main():
@@ -75,22 +82,21 @@ def main():
     parser.add_argument("--libraries", nargs="+", choices=LIBRARIES, default=LIBRARIES)
     parser.add_argument("--sales", nargs="+", choices=SALES, default=["middle", "two"])
     parser.add_argument("--loads", nargs="+", type=float, default=[0.5, 2, 10])
+    parser.add_argument("--save", action="store_true", help="write results/shop.json")
     args = parser.parse_args()
     dotnet_sdk.build("bench/dotnet/Bench.csproj")
-    print("| Case | Other carts served | Their median wait, ms | Sales/s | Requests/s | Errors |")
-    print("|---|--:|--:|--:|--:|--:|")
+    workloads = {}
     for store, sale, load, library in itertools.product(
         args.stores, args.sales, args.loads, args.libraries
     ):
         if store == "Redis" or library != "script":
-            cells = measure(store, library, SALES[sale], load)
-            print(
-                f"| {store}, {sale}, {load:g} ×, {library}",
-                *cells,
-                sep=" | ",
-                end=" |\n",
-                flush=True,
-            )
+            on_sale, products = SALES[sale]
+            title = f"{store}, {on_sale} on sale at {load:g} ×"
+            sample = measure(store, library, products, load)
+            print(f"{title}: {library}: {sample}", flush=True)
+            workloads.setdefault(title, {})[library] = [sample]
+    if args.save:
+        results.save("shop", workloads)
 
 
 if __name__ == "__main__":
