@@ -18,12 +18,17 @@ static void push(struct pawli_timer **list, struct pawli_timer *timer)
     *list = timer;
 }
 
+static bool fires_before(const struct pawli_timer *a, const struct pawli_timer *b)
+{
+    return a->at_ns != b->at_ns ? a->at_ns < b->at_ns : a->sequence < b->sequence;
+}
+
 /* Joins two trees and returns the root. Either may be NULL. */
 static struct pawli_timer *meld(struct pawli_timer *a, struct pawli_timer *b)
 {
     if (a == NULL || b == NULL)
         return a != NULL ? a : b;
-    if (b->at_ns < a->at_ns) {
+    if (fires_before(b, a)) {
         push(&b->child, a);
         return b;
     }
@@ -68,6 +73,7 @@ void pawli_timers_set(struct pawli_timers *timers, struct pawli_timer *timer, in
         at_ns = pawli_add_ns(timers->run_ns, 1);
     pawli_timers_clear(timers, timer);
     timer->at_ns = at_ns;
+    timer->sequence = timers->next_sequence++;
     timer->child = NULL;
     add_tree(timers, timer);
 }

@@ -10,6 +10,7 @@
 struct pawli_timer {
     void (*fire)(struct pawli_timer *timer);
     int64_t at_ns;
+    uint64_t sequence; /* orders timers with the same time */
     struct pawli_timer *child;
     struct pawli_timer *sibling;
     struct pawli_timer **link; /* the pointer that points to this timer, or NULL if it is not set */
@@ -18,6 +19,7 @@ struct pawli_timer {
 /* A zeroed heap is empty. */
 struct pawli_timers {
     struct pawli_timer *root;
+    uint64_t next_sequence;
     bool running;
     int64_t run_ns; /* time of the current run */
 };
@@ -27,7 +29,8 @@ static inline bool pawli_timer_is_set(const struct pawli_timer *timer)
     return timer->link != NULL;
 }
 
-/* Sets or reschedules a timer. Requires @timer->fire. */
+/* Sets or reschedules a timer. Requires @timer->fire. Timers with the same time fire in the order
+ * in which they were set, so that acquires that start together keep their order. */
 void pawli_timers_set(struct pawli_timers *timers, struct pawli_timer *timer, int64_t at_ns);
 void pawli_timers_clear(struct pawli_timers *timers, struct pawli_timer *timer);
 

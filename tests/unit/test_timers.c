@@ -65,6 +65,20 @@ static void due_timers_fire_in_order(void **state)
     assert_false(pawli_timer_is_set(&a[0].timer));
 }
 
+static void equal_times_fire_in_the_order_of_setting(void **state)
+{
+    struct pawli_timers timers;
+    struct alarm a[N_TIMERS];
+
+    (void)state;
+    prepare(&timers, a, N_TIMERS);
+    for (int i = 0; i < N_TIMERS; i++)
+        pawli_timers_set(&timers, &a[i].timer, 10);
+    assert_int_equal(pawli_timers_run(&timers, 10), N_TIMERS);
+    for (int i = 0; i < N_TIMERS; i++)
+        assert_int_equal(a[i].place, i);
+}
+
 static void a_timer_set_again_moves(void **state)
 {
     struct pawli_timers timers;
@@ -169,6 +183,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(due_timers_fire_in_order),
+        cmocka_unit_test(equal_times_fire_in_the_order_of_setting),
         cmocka_unit_test(a_timer_set_again_moves),
         cmocka_unit_test(a_cleared_timer_does_not_fire),
         cmocka_unit_test(a_timer_cleared_by_another_in_the_same_run_does_not_fire),
