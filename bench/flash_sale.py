@@ -59,6 +59,7 @@ CASES = {
     "50": Case("50 processes", n_processes=50),
 }
 PARTS = [*CASES, "waiters", "held"]
+UNSUPPORTED = {("Redlock", "semaphore"), ("Redlock", "read-write")}
 
 
 def select(sample, *columns):
@@ -107,7 +108,7 @@ def measure_store(name, parts, loads):
                 yield "CPU per grant", name, measure_waiters(run)
             elif part == "held":
                 yield "Many held locks", name, measure_held(run)
-            else:
+            elif (name, part) not in UNSUPPORTED:
                 yield from ((name, *row) for row in measure_case(run, CASES[part], loads))
 
 
