@@ -63,6 +63,7 @@ struct pawli_local_queue {
     int64_t busy_ns; /* when a reply last showed that the lock is busy */
     int error;       /* of a request that has failed since then, or 0 */
     char *detail;
+    int64_t held_ns; /* when a reply last showed that the lock has holders */
 
     struct pawli_query probe;
     bool is_probing;
@@ -232,7 +233,7 @@ static void record_busy(struct pawli_local_queue *queue)
 {
     struct pawli_admission *waiter;
 
-    queue->busy_ns = pawli_boot_ns();
+    queue->busy_ns = queue->held_ns = pawli_boot_ns();
     queue->error = 0;
     queue->n_inconclusive = 0;
     while ((waiter = PAWLI_LIST_POP(&queue->overdue, struct pawli_admission, overdue_link)) != NULL)
@@ -254,9 +255,12 @@ static void on_probed(struct pawli_query *probe, int result, const char *detail)
     }
     if (result == 0)
         mark_waiters_of_holders(queue, probe->info);
-    /* A lock that readers hold, or a semaphore, is busy only if somebody has to wait. */
-    if (result == 0 && probe->needs_reply && queue->n_blocked > 0)
-        record_busy(queue);
+    if (result == 0 && probe->needs_reply) {
+        queue->held_ns = pawli_boot_ns();
+        /* A lock that readers hold, or a semaphore, is busy only if somebody has to wait. */
+        if (queue->n_blocked > 0)
+            record_busy(queue);
+    }
     pawl_lock_info_free(probe->info);
     schedule(queue);
     queue_unref(queue);
@@ -312,7 +316,7 @@ static bool is_still_busy(const struct pawli_admission *waiter)
     const struct pawli_local_queue *queue = waiter->queue;
 
     if (found_busy(waiter) &&
-        pawli_boot_ns() - queue->busy_ns <= BUSY_TRUSTED_NS + 2 * queue->round_trip_ns)
+        pawli_boot_ns() - queue->held_ns <= BUSY_TRUSTED_NS + 2 * queue->round_trip_ns)
         return true;
     return queue->is_contended && is_no_reentry(waiter) && !was_store_asked(waiter);
 }

@@ -329,7 +329,8 @@ static void time_out(struct contender *c, struct hold *h)
     const char *detail = c->error != 0 ? c->detail : c->store->no_reply_detail;
 
     if (has_request(c))
-        status.pending_since_ns = MAX(c->attempt.sent_ns, c->store->replied_ns);
+        status.pending_since_ns =
+            MAX(c->attempt.sent_ns, MAX(c->store->replied_ns, c->store->backoff_end_ns));
     if (c->error == 0 && c->store->status != 0) {
         status.error = c->store->status == PAWLI_CONNECTING ? PAWL_ECONNECT : c->store->status;
         detail = c->store->detail;

@@ -181,6 +181,7 @@ struct pawli_ordered_store {
     int status;
     const char *detail;
     const char *no_reply_detail; /* a likely cause if an acquire times out unanswered, or NULL */
+    int64_t backoff_end_ns;      /* refused requests are held back until then, so no reply is due */
     struct pawli_store_stats stats;
 
     /* Read by the transport. */

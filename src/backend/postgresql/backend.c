@@ -238,10 +238,11 @@ static void start_backoff(struct pawli_pg_store *store)
 {
     int64_t now_ns = pawli_boot_ns();
 
-    if (now_ns - store->retry_ns > BACKOFF_MAX_MS * PAWLI_NS_PER_MS)
+    if (now_ns - store->ordered.backoff_end_ns > BACKOFF_MAX_MS * PAWLI_NS_PER_MS)
         pawli_backoff_reset(&store->retry_backoff);
-    store->retry_ns = now_ns + pawli_backoff_next_ns(&store->retry_backoff);
-    pawli_loop_timer_set(store->ordered.env->loop, &store->retry_timer, store->retry_ns);
+    store->ordered.backoff_end_ns = now_ns + pawli_backoff_next_ns(&store->retry_backoff);
+    pawli_loop_timer_set(store->ordered.env->loop, &store->retry_timer,
+                         store->ordered.backoff_end_ns);
 }
 
 /* The server has not run the request, because other clients kept its name busy. If all of them sent

@@ -57,7 +57,6 @@ struct pawli_pg_store {
     bool is_damaged;               /* the last batch found an object missing or different */
     bool has_repaired;             /* schema.sql has run since the last good batch */
     struct pawli_timer retry_timer;
-    int64_t retry_ns; /* when it was last due */
     struct pawli_backoff retry_backoff;
     uint64_t crowded_hash; /* of the last name for which a request was refused twice */
     bool may_be_listening, must_unlisten;

@@ -55,6 +55,45 @@ def test_requests_for_a_busy_name_back_off_and_delay_no_other(server, actor, con
     assert client.got("a").result == "PAWL_OK"
 
 
+def start_waiters(client, prefix, waits_ms):
+    names = [f"{prefix}{i}" for i in range(len(waits_ms))]
+    for name, wait_ms in zip(names, waits_ms):
+        client.acq(name, wait=wait_ms)
+    return names
+
+
+def assert_mostly_busy(client, names):
+    """A timeout is rightly an error if the machine stalls just then."""
+    results = [client.got(name).result for name in names]
+    assert results.count("PAWL_EBUSY") > len(results) / 2, results
+
+
+def test_backoff_is_no_outage_for_a_queued_waiter(server, actor, connect):
+    client, blocker = actor(server.url + PATIENT), connect(server.url)
+    client.hold("holder")
+    waiters = start_waiters(client, "queued", range(4000, 8000, 500))
+    await_sql(server, "SELECT count(*) > 6 FROM pawl.entry")
+    blocker.execute("SELECT pg_advisory_xact_lock(1885435756, hashtext(encode('k', 'hex')))")
+    assert_mostly_busy(client, waiters)
+
+
+def test_backoff_is_no_outage_for_a_crowd_that_has_seen_the_lock_busy(server, actor, connect):
+    """The queued waiters leave, and those that take their places cannot join the queue."""
+    client, blocker = actor(server.url), connect(server.url)
+    client.hold("holder")
+    queued = start_waiters(client, "queued", [60000] * 16)
+    start_waiters(client, "next", [60000] * 16)
+    crowd = start_waiters(client, "crowd", range(4000, 8000, 500))
+    start_waiters(client, "newest", [60000] * 16)
+    assert client.acquire("probe", wait=1) == "PAWL_EBUSY"
+    blocker.execute("SELECT pg_advisory_xact_lock(1885435756, hashtext(encode('k', 'hex')))")
+    for name in queued:
+        client.cancel(name)
+    # A queue that stays closed is an outage for later callers.
+    assert client.acquire("later", wait=1) == "PAWL_ENOTREADY"
+    assert_mostly_busy(client, crowd)
+
+
 def test_dead_rows_are_read_only_once(server, actor, connect):
     """An old snapshot, as during pg_dump, keeps deleted rows in the index."""
     n_dead, n_locks = 100000, 50
