@@ -43,8 +43,11 @@
     "token = GREATEST(token, @token)"
 
 /* Whether MySQL counts a row that an UPDATE leaves unchanged depends on the driver. A locking read
- * takes the same lock, and sees the latest claim even in an older snapshot. */
+ * takes the same lock, and sees the latest claim even in an older snapshot. From version 11.6.2,
+ * MariaDB raises an error there by default, so a stale holder would not be told that it is stale.
+ * The first line turns that off for this statement. It is a comment for all other servers. */
 #define MYSQL_CHECK_SQL                                                                            \
+    "/*M!110602 SET STATEMENT innodb_snapshot_isolation = OFF FOR */ "                             \
     "SELECT 1 FROM pawl_fence WHERE resource = @resource AND token = @token AND owner = @owner "   \
     "FOR UPDATE"
 
