@@ -59,16 +59,16 @@ bit away[TAGS];
 byte primary = 2, clock, n_moves;
 bit is_lossless, was_flushed, has_imported;
 byte granted, lost;             /* time until the granted and the lost leases end */
-hidden byte t, chosen;
+hidden byte nth, chosen;        /* hidden names must differ from those in pan.c, such as t */
 
-#define n_before(t) ((t > 0 && !away[0]) + (t > 1 && !away[1]))
-#define is_listed(t) (!away[t] && n_before(t) < COPIES)
+#define n_before(nth) ((nth > 0 && !away[0]) + (nth > 1 && !away[1]))
+#define is_listed(nth) (!away[nth] && n_before(nth) < COPIES)
 #define any_tag(test) (test(0) || test(1) || test(2))
-#define is_listed_own(t) (is_listed(t) && copies[t].author == primary)
-#define is_current(t) (is_listed(t) && copies[t].author && copies[t].saved == marker.saved)
+#define is_listed_own(nth) (is_listed(nth) && copies[nth].author == primary)
+#define is_current(nth) (is_listed(nth) && copies[nth].author && copies[nth].saved == marker.saved)
 #define is_previous(copy) (copy.author > OTHER_NODE && copy.author == primary - 1)
-#define rank(t) (copies[t].author == primary -> 2 : is_previous(copies[t]) && !NEWEST_OF_ANY)
-#define is_newer(t) (copies[t].saved > copies[chosen].saved && !(FIRST_OWN && rank(t) == 2))
+#define rank(nth) (copies[nth].author == primary -> 2 : is_previous(copies[nth]) && !NEWEST_OF_ANY)
+#define is_newer(nth) (copies[nth].saved > copies[chosen].saved && !(FIRST_OWN && rank(nth) == 2))
 
 inline assign(to, from) {
     to.author = from.author; to.saved = from.saved; to.wait = from.wait; to.period = from.period;
@@ -82,11 +82,11 @@ inline clear(copy) {
 
 inline load() {                                 /* model: marker/choose */
     chosen = TAGS;
-    for (t : 0 .. TAGS - 1) {
+    for (nth : 0 .. TAGS - 1) {
         if
-        :: (any_tag(is_listed_own) -> is_listed(t) : !away[t]) &&
-           (chosen == TAGS || rank(t) > rank(chosen) || rank(t) == rank(chosen) && is_newer(t)) ->
-            chosen = t
+        :: (any_tag(is_listed_own) -> is_listed(nth) : !away[nth]) &&
+           (chosen == TAGS || rank(nth) > rank(chosen) || rank(nth) == rank(chosen) && is_newer(nth)) ->
+            chosen = nth
         :: else
         fi
     };
@@ -96,13 +96,13 @@ inline load() {                                 /* model: marker/choose */
 inline stamp() { clock++; marker.saved = clock }
 
 inline save(n_copies) {                         /* model: marker/save */
-    for (t : 0 .. TAGS - 1) {
+    for (nth : 0 .. TAGS - 1) {
         if
-        :: !away[t] && n_before(t) < n_copies -> assign(copies[t], marker)
+        :: !away[nth] && n_before(nth) < n_copies -> assign(copies[nth], marker)
         :: else
         fi
     };
-    t = 0
+    nth = 0
 }
 
 inline request(client_period) {
@@ -134,10 +134,10 @@ inline move(tag) {
         away[tag] = !away[tag]
     :: else ->
         n_moves++;
-        for (t : 0 .. TAGS - 1) { copies[t].imported = copies[t].imported || !away[tag] };
+        for (nth : 0 .. TAGS - 1) { copies[nth].imported = copies[nth].imported || !away[tag] };
         has_imported = has_imported || !away[tag]
     fi;
-    t = 0
+    nth = 0
 }
 
 active [TAGS] proctype slot() {
@@ -167,7 +167,7 @@ active proctype shard() {
             fi
         :: else
         fi;
-        t = 0
+        nth = 0
     }
     :: d_step {                 /* the switchover proof */
         is_lossless -> request(SHORT);
@@ -175,23 +175,23 @@ active proctype shard() {
         :: marker.wait && marker.witness -> marker.wait = 0; stamp(); save(COPIES)
         :: else
         fi;
-        t = 0
+        nth = 0
     }
     :: d_step {                 /* a flush also erases the record of the long period */
         !was_flushed && max(granted, lost) < LONG -> was_flushed = 1;
         lost = max(lost, granted); clear(marker);
-        for (t : 0 .. TAGS - 1) {
+        for (nth : 0 .. TAGS - 1) {
             if
-            :: away[t] -> copies[t].flushed = 1
-            :: else -> clear(copies[t])
+            :: away[nth] -> copies[nth].flushed = 1
+            :: else -> clear(copies[nth])
             fi
         };
-        t = 0
+        nth = 0
     }
     :: d_step { primary == 2 -> primary++; lost = max(lost, granted) }
     :: d_step { primary == 2 -> primary++; is_lossless = 1 }
     :: d_step {
-        for (t : 0 .. TAGS - 1) { count_down(copies[t].wait) };
+        for (nth : 0 .. TAGS - 1) { count_down(copies[nth].wait) };
         count_down(marker.wait); count_down(granted); count_down(lost)
     }
     od
