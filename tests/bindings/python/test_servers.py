@@ -79,6 +79,9 @@ def test_loss_never_repeats_a_request_or_hides_a_cut(redis, tmp_path, server):
 
 
 def test_uwsgi_without_threads_is_refused(redis, tmp_path):
+    version = subprocess.check_output(["uwsgi", "--version"], text=True).partition("-")[0]
+    if [int(number) for number in version.split(".")] >= [2, 0, 27]:
+        pytest.skip("from version 2.0.27, uWSGI always enables threads")
     with serving(UWSGI, redis, tmp_path) as (server, _):
         assert server.wait(60) != 0
     assert "start uWSGI with --enable-threads" in (tmp_path / "log").read_text()
