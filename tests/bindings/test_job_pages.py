@@ -115,7 +115,10 @@ def race(apps, redis):
 
 
 def execute(folder, statement):
-    with contextlib.closing(sqlite3.connect(folder / "shop.db", DEADLINE_S)) as database, database:
+    with (
+        contextlib.closing(sqlite3.connect(folder / "shop.db", timeout=DEADLINE_S)) as database,
+        database,
+    ):
         return database.execute(statement).fetchall()
 
 
