@@ -69,7 +69,8 @@ def run(command, store, timeout_s, case, may_pause, env=None):
         timeout.start()
         for line in process.stdout:
             output += line
-            if request := re.fullmatch(r"store: (pause|resume)\n", line):
+            # glibc may write a long log line in pieces, so the request can follow a part of one.
+            if request := re.search(r"store: (pause|resume)\n", line):
                 for member in store.members:
                     getattr(member, request[1])()
                 process.stdin.write("done\n")
