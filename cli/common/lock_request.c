@@ -18,13 +18,15 @@
 #define DEFAULT_LEASE_MS 30000
 #define REPORT_AFTER_MS 2000
 #define RECHECK_INTERVAL_MS 200
+#define RETRY_JITTER_MS 1999 /* a prime, so that a coarse clock also gives all remainders */
+#define PROBE_PREFIX_MAX 200 /* leaves room for the longest client prefix and an owner id */
 #define NOT_READY_MAX_MS 120000 /* enough for a failover and the default recovery period */
 
 void lock_args_init(struct lock_args *args)
 {
     *args = (struct lock_args){ .options = { PAWL_SIZE } };
     args->options.lease_ms = NOT_GIVEN;
-    args->options.wait_ms = PAWL_FOREVER;
+    args->options.wait_ms = NOT_GIVEN;
     args->options.max_hold_ms = INT64_C(24) * 3600 * 1000;
     args->options.grace_ms = 5000;
 }
@@ -41,6 +43,9 @@ void lock_args_finish(struct lock_args *args)
     if (args->limit != 0)
         lock->mode = PAWL_MODE_SEMAPHORE;
     lock->limit = (int)args->limit;
+    /* A host that waited out the minimum hold would repeat the job. */
+    if (lock->wait_ms == NOT_GIVEN)
+        lock->wait_ms = lock->min_hold_ms > 0 ? 0 : PAWL_FOREVER;
     /* A short --max-hold also shortens the default lease. */
     if (lock->lease_ms == NOT_GIVEN) {
         lock->lease_ms = DEFAULT_LEASE_MS;
@@ -156,32 +161,75 @@ static const char *describe_foreign(const struct pawl_lock_info *info)
         hint_break(info, ""));
 }
 
+static bool may_retry(const struct lock_request *request)
+{
+    return request->needs_competitor && !request->canceled &&
+           boot_ns() / MS < request->started_ms + NOT_READY_MAX_MS;
+}
+
+/* With --owner, other processes have the same owner, so it does not identify this request. */
+static bool is_own_grant(const struct lock_request *request, const struct pawl_lock_info *info)
+{
+    return request->args->owner == NULL && info->n_holders == 1 &&
+           strcmp(info->holders[0]->owner, pawl_owner_text(request->owner)) == 0;
+}
+
+/* A lock can be busy although nobody runs the job: the hosts may have split the votes of Redlock,
+ * or the holder was a grant whose reply got lost. If all hosts then gave up, the job would not run.
+ * The random delay keeps the hosts from splitting the votes again. */
+static void retry_without_competitor(struct lock_request *request)
+{
+    int64_t jitter_ms = boot_ns() % RETRY_JITTER_MS;
+
+    if (may_retry(request)) {
+        request->state = REQUEST_NOT_READY;
+        request->recheck_ms = boot_ns() / MS + jitter_ms;
+        return;
+    }
+    request->busy_reason = _("the store does not grant the lock, but shows no other holder");
+    request->is_stuck = true;
+    finish(request, PAWL_EBUSY, NULL);
+}
+
+static void finish_busy(struct lock_request *request, int result, const struct pawl_lock_info *info)
+{
+    if (result == PAWL_OK && info->kind != PAWL_KIND_PAWL) {
+        request->busy_reason = describe_foreign(info);
+        request->is_stuck = never_expires(info);
+    } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
+        request->busy_reason = NULL; /* an ordinary holder */
+    } else if (is_failure(result)) {
+        if (request->busy_reason == NULL)
+            request->busy_reason = format_text("%s", pawl_error_detail());
+        request->is_stuck = true; /* it may be, so a job must not be skipped quietly */
+    }
+    finish(request, PAWL_EBUSY, NULL);
+}
+
 static void on_explained(void *arg, int result, struct pawl_lock_info *info)
 {
     struct lock_request *request = arg;
+    bool lacks_competitor = result == PAWL_ENOTLOCKED || is_transient(result) ||
+                            (result == PAWL_OK && is_own_grant(request, info));
 
     if (request->state == REQUEST_EXPLAINING) {
-        if (result == PAWL_OK && info->kind != PAWL_KIND_PAWL) {
-            request->busy_reason = describe_foreign(info);
-            request->is_stuck = never_expires(info);
-        } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
-            request->busy_reason = NULL; /* an ordinary holder has taken over during the wait */
-        } else if (is_failure(result)) {
-            request->is_stuck = true; /* it may be, so a job must not be skipped quietly */
-        }
-        finish(request, PAWL_EBUSY, NULL);
+        if (request->needs_competitor && lacks_competitor)
+            retry_without_competitor(request);
+        else
+            finish_busy(request, result, info);
     }
     pawl_lock_info_free(info);
 }
 
 /* A busy result has a detail only if something unusual is in the way. Returns whether an inspection
- * has started to find out what it is. */
+ * has started, to find out what that is or to find the competitor. */
 static bool explain_busy(struct lock_request *request)
 {
-    request->busy_reason = NULL;
-    if (strcmp(pawl_error_detail(), pawl_strerror(PAWL_EBUSY)) == 0)
+    bool has_detail = strcmp(pawl_error_detail(), pawl_strerror(PAWL_EBUSY)) != 0;
+
+    request->busy_reason = has_detail ? format_text("%s", pawl_error_detail()) : NULL;
+    if (!has_detail && !request->needs_competitor)
         return false;
-    request->busy_reason = format_text("%s", pawl_error_detail());
     request->state = REQUEST_EXPLAINING;
     return pawl_inspect_async(request->client, request->args->name, on_explained, request) == 0;
 }
@@ -200,8 +248,7 @@ static void on_result(void *arg, int result, struct pawl_lock *lock)
     }
     if (result == PAWL_EBUSY && explain_busy(request))
         return;
-    if (!is_transient(result) || !request->outwaits_outage || request->canceled ||
-        now_ms >= request->started_ms + NOT_READY_MAX_MS) {
+    if (!is_transient(result) || !may_retry(request)) {
         finish(request, result, lock);
         return;
     }
@@ -300,28 +347,38 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
 }
 
 /* Ignores --quiet: otherwise a cron job could wait forever unnoticed. */
-static void report_store_error(void *arg, int result, struct pawl_lock *lock)
+static void report_store_error(const struct lock_request *request, int result)
 {
-    const struct lock_request *request = arg;
-
-    if (request->state != REQUEST_IDLE && is_failure(result))
+    if (request->state != REQUEST_IDLE)
         print_error(request->args->options.wait_ms == PAWL_FOREVER
                         ? _("waiting for '%s': %s (%s); retrying, use --wait to set a timeout")
                         : _("waiting for '%s': %s (%s); retrying"),
                     request->args->display_name, result_text(result), pawl_error_detail());
+}
+
+/* On Redis Cluster, the probe can succeed on a healthy shard while the job's shard is failing. */
+static void on_probed(void *arg, int result, struct pawl_lock *lock)
+{
+    const struct lock_request *request = arg;
+
+    if (is_failure(result))
+        report_store_error(request, result);
+    else if (request->state == REQUEST_WAITING)
+        print_error(_("waiting for '%s': the lock is free, but the store has not granted it yet"),
+                    request->args->display_name);
     pawl_lock_free(lock);
 }
 
-/* If a free lock is not granted, the store is probably rejecting writes. A single attempt by a new
- * owner returns the reason. */
+/* If a free lock is not granted, the store is probably rejecting writes, and a try returns the
+ * reason. That try must not use the job's lock: another host would find it busy and skip the job.
+ * Its name begins like the job's, so that the same permissions apply. */
 static void probe_store(struct lock_request *request)
 {
-    const struct pawl_lock_options options = { PAWL_SIZE, .wait_ms = PAWL_NO_WAIT,
-                                               .mode = request->args->options.mode,
-                                               .limit = request->args->options.limit };
+    const struct pawl_lock_options options = { PAWL_SIZE, .wait_ms = PAWL_NO_WAIT };
+    const char *name = format_text("%.*s:probe:%.32s", PROBE_PREFIX_MAX, request->args->name,
+                                   pawl_owner_text(request->owner));
 
-    (void)pawl_lock_acquire_async(request->client, request->args->name, &options,
-                                  report_store_error, request, NULL);
+    (void)pawl_lock_acquire_async(request->client, name, &options, on_probed, request, NULL);
 }
 
 static void report_wait(void *arg, int result, struct pawl_lock_info *info)
@@ -329,15 +386,15 @@ static void report_wait(void *arg, int result, struct pawl_lock_info *info)
     struct lock_request *request = arg;
 
     if (is_failure(result))
-        report_store_error(request, result, NULL);
+        report_store_error(request, result);
     else if (request->state == REQUEST_WAITING && result == PAWL_OK &&
              request->args->owner == NULL && info_is_held_by(info, pawl_owner_text(request->owner)))
         print_notice(_("waiting for '%s': granted, but not yet confirmed; replicas may be slow"),
                      request->args->display_name);
     else if (request->state == REQUEST_WAITING && result == PAWL_OK)
         report_holder(request->args->display_name, info);
-    else if (request->state == REQUEST_WAITING)
-        probe_store(request);
+    else if (request->state == REQUEST_WAITING && request->args->options.wait_ms != 0)
+        probe_store(request); /* without a wait, the request's own result gives the reason */
     pawl_lock_info_free(info);
 }
 

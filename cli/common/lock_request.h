@@ -45,14 +45,16 @@ enum lock_request_state {
     REQUEST_WAITING,
     REQUEST_NOT_READY,
     REQUEST_CONFIRMING,
-    REQUEST_EXPLAINING /* the lock was busy, but not because of an ordinary holder */
+    REQUEST_EXPLAINING /* the lock was busy, and an inspection is looking for its holder */
 };
 
 struct lock_request {
     /* Set by the caller. */
     const struct lock_args *args;
     const char *inherited_owner; /* owner of an enclosing pawl run, or NULL */
-    bool outwaits_outage;        /* a store that cannot grant is retried after the wait timeout */
+    /* Give up only for another holder that an inspection has shown. Without one, as in an outage,
+     * keep trying after the wait timeout, for up to 2 minutes. */
+    bool needs_competitor;
     void (*done)(void *arg, int result, struct pawl_lock *lock); /* takes ownership of @lock */
     void *arg;
 

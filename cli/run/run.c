@@ -116,13 +116,16 @@ int command_run(int argc, char **argv)
     struct run run = { .parent_fd = -1 };
 
     lock_args_init(&run.lock);
-    run.lock.options.wait_ms = NOT_GIVEN;
     parse_arguments(&run, argc, argv);
     if (run.no_renew)
         run.lock.options.flags |= PAWL_NO_RENEW;
+    /* A job with a minimum hold does not wait for another host, but must outlast an outage. */
+    if (run.lock.options.wait_ms == NOT_GIVEN && run.lock.options.min_hold_ms > 0 &&
+        run.on_busy == NULL)
+        run.on_busy = "fail";
     /* --on-busy would have no effect with an unlimited wait. */
-    if (run.lock.options.wait_ms == NOT_GIVEN)
-        run.lock.options.wait_ms = run.on_busy != NULL ? 0 : PAWL_FOREVER;
+    if (run.lock.options.wait_ms == NOT_GIVEN && run.on_busy != NULL)
+        run.lock.options.wait_ms = 0;
     lock_args_finish(&run.lock);
     options_finish();
     inherited_fds_init();

@@ -25,7 +25,7 @@ The lock is not renewed automatically. Prefer pawl run where possible.
 	Maximum hold, including renewal by pawl hold (default: 24h).
 
 *--min-hold TIME*
-	Keep the lock this long after the grant, even if released.
+	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
 
 *--shared*
 	Acquire a shared (read) lock.

@@ -28,7 +28,7 @@ Unlike pawl run, this does not stop the process if the lock is lost.
 	Release after this time even if PID is running (default: 24h).
 
 *--min-hold TIME*
-	Keep the lock this long after the grant, even if released.
+	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
 
 *--shared*
 	Acquire a shared (read) lock.

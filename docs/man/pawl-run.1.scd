@@ -35,7 +35,8 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 	Stop COMMAND after this time (default: 24h).
 
 *--min-hold TIME*
-	Keep the lock this long after the grant, even if released.
+	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
+	Without --wait, this option implies --on-busy fail.
 
 *-s, --shared*
 	Acquire a shared (read) lock.
@@ -53,8 +54,8 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 	Label shown by ls and show (default: the command name).
 
 *--on-busy fail|skip*
-	Exit with 246 or 0 if the lock is busy; --wait defaults to 0. A store that cannot grant, as
-	after a failover, is retried for up to 2 minutes.
+	Exit with 246 or 0 if the lock is busy; --wait defaults to 0. The lock counts as busy only if the
+	store shows another holder. Otherwise, as after a failover, pawl retries for up to 2 minutes.
 
 *-E, --exit CODE*
 	Exit code for a busy lock; REASON=CODE,... sets the others.

@@ -67,6 +67,9 @@ class Lock(BlockManager[Handle]):
         """Try once, and return None if the lock is busy. Otherwise like acquire().
 
         It waits only if this Lock was created with its own `wait`.
+
+        A busy lock does not prove that another caller does the work: after a lost reply or a split
+        vote on Redlock, all callers can get None.
         """
         try:
             return self._acquire_for(None, native.NO_WAIT)

@@ -1,0 +1,59 @@
+"""A job is skipped only for a real competitor."""
+
+import contextlib
+import subprocess
+
+import pytest
+from clitest import BUSY, pawl, started
+
+from proxy import Proxy
+from stores.redlock import Redlock
+
+
+@pytest.mark.parametrize("command", [["run", "k", "--", "true"], ["acquire", "k"]])
+def test_min_hold_does_not_wait_by_default(redis, command):
+    pawl(redis, "run", "--min-hold", "10m", "k", "--", "true", code=0)
+    pawl(redis, command[0], "--min-hold", "10m", *command[1:], code=BUSY)
+
+
+def test_min_hold_waits_if_asked_to(redis):
+    for _ in range(2):
+        pawl(redis, "run", "--min-hold", "1s", "--wait", "1m", "k", "--", "true", code=0)
+
+
+def test_job_with_a_min_hold_outlasts_an_outage(redis):
+    redis("CONFIG", "SET", "min-replicas-to-write", 1)
+    with started(redis, "run", "--min-hold", "10m", "k", "--", "true") as run:
+        assert b"retrying" in run.stderr.readline()
+        redis("CONFIG", "SET", "min-replicas-to-write", 0)
+        assert run.wait(60) == 0
+
+
+def test_split_vote_is_no_reason_to_skip(tmp_path):
+    """Each node has another holder, so nobody has a majority."""
+    with Redlock(size=3) as store:
+        for node in store.members:
+            pawl(node, "acquire", "--lease", "10m", "k", code=0)
+        with started(store, "run", "--on-busy", "skip", "k", "--", "touch", tmp_path / "ran") as run:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                run.wait(3)
+            for node in store.members:
+                node("DEL", "k")
+            assert run.wait(60) == 0
+    assert (tmp_path / "ran").exists()
+
+
+class RequestRecorder(Proxy):
+    requests = b""
+
+    def change(self, _number, to_server, data):
+        if to_server:
+            self.requests += data
+        return data
+
+
+def test_delay_is_explained_with_another_lock_than_the_jobs(redis):
+    redis("CONFIG", "SET", "min-replicas-to-write", 1)
+    with RequestRecorder(redis.socket) as proxy, started(proxy, "run", "k", "--", "true") as run:
+        assert b"replicas" in run.stderr.readline().lower()
+        assert b"k:probe:" in proxy.requests
