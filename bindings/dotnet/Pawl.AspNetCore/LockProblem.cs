@@ -14,6 +14,7 @@ namespace Pawl.AspNetCore;
 /// <remarks>
 /// pawl sends it for an exception that the application does not handle. An exception filter or handler that handles
 /// all exceptions calls <see cref="From"/>, and uses the problem as its result or reads its properties.
+/// Result filters do not run for a problem. To change its format, set <see cref="LockReplyOptions.OnRejected"/>.
 /// </remarks>
 public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeActionResult
 {
@@ -76,6 +77,7 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
         var (response, services) = (httpContext.Response, httpContext.RequestServices);
         var locks = httpContext.Features.Get<RequestUnitOfWork>();
         locks?.TakeLoss(error); // this reply reports it
+        locks?.Refusal = null; // a status code page can run the pipeline again
         if (response.HasStarted)
         {
             (locks ?? throw error).LateFailure ??= error;

@@ -67,6 +67,7 @@ internal sealed class EndpointLock
     /// <returns>Null if they ran. Otherwise the refusal, which the caller must use as the endpoint's result.</returns>
     public async Task<LockProblem?> RunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
     {
+        RequestUnitOfWork.Of(call.HttpContext).Refusal = null; // an outer filter may be retrying
         var started = false;
         try
         {
@@ -78,7 +79,7 @@ internal sealed class EndpointLock
         }
         catch (PawlException error) when (!started && error is LockBusyException or LockStoreException or InvalidLockNameException)
         {
-            return Refuse(error);
+            return Refuse(call.HttpContext, error);
         }
     }
 
@@ -105,7 +106,7 @@ internal sealed class EndpointLock
         if (names.Length == 0)
         {
             if (chain is { IsComplete: true, HasName: false })
-                return Refuse(new InvalidLockNameException($"{string.Join(" or ", templates.Select(each => each.Collection))} is required."));
+                return Refuse(http, new InvalidLockNameException($"{string.Join(" or ", templates.Select(each => each.Collection))} is required."));
             await chain.RunAsync(invoke, http.RequestAborted);
             return null;
         }
@@ -126,17 +127,17 @@ internal sealed class EndpointLock
             ? await own.TryAcquireAsync(initial, GetTimeout(own, request), http.RequestAborted)
             : await provider.AcquireAsync(initial, timeout, http.RequestAborted);
         if (handle is null)
-            return Refuse(new LockBusyException($"Lock '{request}' is busy.") { LockName = request.ToString() });
+            return Refuse(http, new LockBusyException($"Lock '{request}' is busy.") { LockName = request.ToString() });
         if (defersMinHold)
             chain.OnComplete = () => AddMinHoldAsync(provider, request, handle);
         await locks.AddAndRunAsync(new(provider, request, handle), settings.Scope, stop => chain.RunAsync(invoke, stop));
         return null;
     }
 
-    private LockProblem Refuse(PawlException reason)
+    private LockProblem Refuse(HttpContext http, PawlException reason)
     {
         (reason as LockBusyException)?.MinHold = minHold;
-        return LockProblem.Refusal(reason);
+        return RequestUnitOfWork.Of(http).Refusal = LockProblem.Refusal(reason);
     }
 
     /// <summary>The minimum hold of a re-entry applies to the whole lock, and counts from its grant.</summary>

@@ -29,7 +29,7 @@ internal sealed class PawlStartupFilter : IStartupFilter
         var handler = new LockExceptionHandler();
         services.AddSingleton<IExceptionHandler>(handler).AddSingleton<IDeveloperPageExceptionFilter>(handler);
         services.AddSingleton(provider => new FailureLog(RequestLog.For(provider)));
-        services.AddSingleton<IFilterProvider>(new LossActionFilter());
+        services.AddSingleton<IFilterProvider>(new LossActionFilter()).AddSingleton<IFilterProvider>(new RefusalFilter());
         services.AddSingleton<IApiDescriptionProvider>(provider => new LockApiDescription(provider));
         if (!JsonSerializer.IsReflectionEnabledByDefault)
         {
@@ -45,6 +45,7 @@ internal sealed class PawlStartupFilter : IStartupFilter
         if (app.ApplicationServices.GetService<EndpointDataSource>() is CompositeEndpointDataSource endpoints)
         {
             FrameworkInternals.AddConvention(endpoints.DataSources, LossEndpointFilter.Apply);
+            FrameworkInternals.AddConvention(endpoints.DataSources, RefusalFilter.Apply);
             FrameworkInternals.ReportMissing(RequestLog.For(app.ApplicationServices),
                 endpoints.Endpoints.Any(endpoint => endpoint.Metadata.GetMetadata<ControllerActionDescriptor>() is not null));
         }

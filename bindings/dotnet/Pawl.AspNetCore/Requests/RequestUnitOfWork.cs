@@ -46,6 +46,9 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     /// <summary>A failure after the start of the reply. That reply must not look complete, whoever handles it.</summary>
     public PawlException? LateFailure { get; set; }
 
+    /// <summary>Why the endpoint did not run, until that reply is sent. See <see cref="RefusalFilter"/>.</summary>
+    public LockProblem? Refusal { get; set; }
+
     protected override UnitOfWork Request => this;
 
     private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
