@@ -36,9 +36,11 @@ if (builder.Configuration["Hangfire"] is not null)
 var app = builder.Build();
 app.MapGet("/invoices", (IBackgroundJobClient jobs) => jobs.Enqueue<InvoiceJob>(job => job.RunAsync(default)));
 app.MapGet("/succeeded", (JobStorage jobs) => jobs.GetMonitoringApi().SucceededListCount());
+app.MapGet("/test-report", () => new ReportTests().BuildsTheReport());
 app.MapPawlDashboard("/locks").AllowAnonymous();
 """
 CHANGES = {
+    "[Fact]": "",
     "FromSeconds(5)": "FromSeconds(0.5)",
     # As in SQL Server and MySQL.
     "public required string Sku": """
@@ -198,6 +200,11 @@ def test_report_and_leader_run_on_one_instance_and_show_in_the_dashboard(apps):
         line for app in apps for line in re.findall("Built the report.*", app.log.read_text())
     ]
     assert len(reports) == len(set(reports))
+
+
+def test_report_runs_by_hand_and_in_a_test(apps):
+    requests = [curl(apps[0].port, "/report", "-X", "POST"), curl(apps[0].port, "/test-report")]
+    assert statuses(requests) == [200, 200]
 
 
 def test_retry_of_a_failed_hangfire_job_does_the_work(command, redis, tmp_path):

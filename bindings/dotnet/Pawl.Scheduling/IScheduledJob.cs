@@ -5,7 +5,7 @@ public interface IScheduledJob
 {
     /// <summary>Does the work, including its commit. An exception is logged, and the run is not repeated.</summary>
     /// <param name="run">Which occurrence this is.</param>
-    /// <param name="cancellationToken">Canceled at a loss of the lock, at the maximum hold time, and 5 s into a shutdown.</param>
+    /// <param name="cancellationToken">Canceled at a loss of the lock, at the maximum hold time, and at the host's shutdown timeout.</param>
     Task RunAsync(ScheduledRun run, CancellationToken cancellationToken);
 }
 

@@ -11,13 +11,14 @@ internal static partial class JobLog
     [LoggerMessage(41, LogLevel.Information, "Job {LockName} has finished its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
     public static partial void JobFinished(this ILogger logger, string lockName, DateTimeOffset dueTime);
 
-    [LoggerMessage(EventId = 42, Message = "Job {LockName}: another instance has the run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
-    public static partial void JobClaimedElsewhere(this ILogger logger, LogLevel level, string lockName, DateTimeOffset dueTime);
+    [LoggerMessage(42, LogLevel.Debug, "Job {LockName}: another instance has the run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
+    public static partial void JobStartedElsewhere(this ILogger logger, string lockName, DateTimeOffset dueTime);
 
     [LoggerMessage(43, LogLevel.Warning, "Job {LockName} is delayed in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}: {Reason}")]
     public static partial void JobDelayed(this ILogger logger, string lockName, DateTimeOffset dueTime, string reason);
 
-    [LoggerMessage(44, LogLevel.Warning, "Job {LockName} missed its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}: {Reason}")]
+    [LoggerMessage(44, LogLevel.Warning, "Job {LockName} missed its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}, unless another"
+        + " instance starts it: {Reason}")]
     public static partial void JobMissed(this ILogger logger, string lockName, DateTimeOffset dueTime, string reason);
 
     [LoggerMessage(45, LogLevel.Error, "Job {LockName} failed in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}, which is not repeated")]
@@ -25,4 +26,8 @@ internal static partial class JobLog
 
     [LoggerMessage(46, LogLevel.Information, "Job {LockName} starts its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}")]
     public static partial void JobStarting(this ILogger logger, string lockName, DateTimeOffset dueTime);
+
+    [LoggerMessage(47, LogLevel.Error, "Job {LockName} is canceled in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}, because the"
+        + " shutdown has timed out. To let it finish, raise HostOptions.ShutdownTimeout")]
+    public static partial void JobAborted(this ILogger logger, string lockName, DateTimeOffset dueTime);
 }

@@ -1,4 +1,5 @@
 using System.Text;
+using System.Text.RegularExpressions;
 using Cronos;
 
 namespace Pawl.Scheduling;
@@ -6,18 +7,19 @@ namespace Pawl.Scheduling;
 /// <summary>One due time, and its two locks.</summary>
 /// <param name="Due">When it should start.</param>
 /// <param name="Next">When the following occurrence should start.</param>
-/// <param name="Claim">Names the due time. Its minimum hold keeps other instances from repeating the occurrence.</param>
-/// <param name="Run">Names only the job. It is held during the work, and keeps two occurrences from overlapping.</param>
-internal sealed record Occurrence(DateTimeOffset Due, DateTimeOffset Next, LockRequest Claim, LockRequest Run)
+/// <param name="StartRecord">Names the due time. Its minimum hold keeps other instances from repeating the occurrence.</param>
+/// <param name="JobLock">Names only the job. It is held during the work, and keeps two occurrences from overlapping.</param>
+internal sealed record Occurrence(DateTimeOffset Due, DateTimeOffset Next, LockRequest StartRecord, LockRequest JobLock)
 {
-    /// <summary>A later claim proves nothing: that of an instance whose clock is ahead may have expired.</summary>
-    public DateTimeOffset ClaimDeadline => Due + Claim.MinHold!.Value / 2;
+    /// <summary>From this time on, a missing record proves nothing: that of an instance whose clock is ahead may have expired.</summary>
+    public DateTimeOffset RecordDeadline => Due + StartRecord.MinHold!.Value / 2;
 
-    public bool IsOverdue(DateTimeOffset now) => now >= ClaimDeadline || now >= Next;
+    /// <summary>When the instances stop trying to start the occurrence.</summary>
+    public DateTimeOffset Deadline => Next < RecordDeadline ? Next : RecordDeadline;
 }
 
 /// <summary>A job's validated settings, and the occurrences that follow from them.</summary>
-internal sealed class Schedule
+internal sealed partial class Schedule
 {
     private const int MaxNameBytes = 480; // leaves room for the due time
     private static readonly TimeSpan Minute = TimeSpan.FromMinutes(1), Hour = TimeSpan.FromHours(1), LongestHold = TimeSpan.FromDays(30);
@@ -34,10 +36,15 @@ internal sealed class Schedule
         if (options.MinHold < TimeSpan.FromSeconds(1))
             throw new ArgumentException($"MinHold of job '{name}' is {options.MinHold}, but must be at least 1 s.");
         (JobType, Name, Options) = (jobType, name, options);
+        var fields = cron.Split([' ', '\t'], StringSplitOptions.RemoveEmptyEntries);
+        if (fields is [.., "?", _, var weekdays] && fields.Length <= 6 && NumericWeekday().IsMatch(weekdays))
+        {
+            throw new ArgumentException($"The schedule '{cron}' of job '{name}' has Quartz's '?' and the numeric weekday '{weekdays}'."
+                + " 1 means Sunday in Quartz, but Monday in cron. Write weekdays as names, such as MON-FRI.", nameof(cron));
+        }
         try
         {
-            var hasSeconds = cron.Split([' ', '\t'], StringSplitOptions.RemoveEmptyEntries).Length == 6;
-            expression = CronExpression.Parse(cron, hasSeconds ? CronFormat.IncludeSeconds : CronFormat.Standard);
+            expression = CronExpression.Parse(cron, fields.Length == 6 ? CronFormat.IncludeSeconds : CronFormat.Standard);
             After(DateTimeOffset.UnixEpoch); // also checks the hold times
         }
         catch (FormatException error)
@@ -51,18 +58,25 @@ internal sealed class Schedule
     public string Name { get; }
     public ScheduledJobOptions Options { get; }
 
+    public static string RecordName(string jobName, DateTimeOffset due) => $"{jobName}:{due.UtcDateTime:s}Z";
+
     public Occurrence After(DateTimeOffset time)
     {
         var due = DueAfter(time);
         var next = DueAfter(due);
-        var claim = new LockRequest($"{Name}:{due.UtcDateTime:s}Z")
+        var record = new LockRequest(RecordName(Name, due))
         {
             MinHold = Options.MinHold ?? Clamp(2 * (next - due), Minute, Hour),
-            MaxHold = Timeout.InfiniteTimeSpan, // the retries end at the claim's deadline
             Reentrant = false,
         };
-        return new(due, next, claim, new(Name) { MaxHold = Options.MaxHold ?? Clamp(2 * (next - due), Hour, LongestHold) });
+        // Twice the interval would be too long before a gap: a run that hangs on Friday evening would last until Wednesday.
+        var maxHold = Options.MaxHold ?? Clamp(DueAfter(next) - due, Hour, LongestHold);
+        return new(due, next, record, new(Name) { MaxHold = maxHold });
     }
+
+    /// <summary>A number after '#' or '/' is a count, and means the same in Quartz.</summary>
+    [GeneratedRegex("(^|[,-])[0-9]")]
+    private static partial Regex NumericWeekday();
 
     private DateTimeOffset DueAfter(DateTimeOffset time) =>
         expression.GetNextOccurrence(time, Options.TimeZone) ?? throw new FormatException("That date does not exist.");

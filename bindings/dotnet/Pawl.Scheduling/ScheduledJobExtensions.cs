@@ -10,8 +10,9 @@ public static class ScheduledJobExtensions
 {
     /// <summary>Runs each occurrence of a schedule once, however many instances are running.</summary>
     /// <remarks>
-    /// An occurrence is logged as missed if the previous run has not ended, or if the store stays unavailable. Nothing
-    /// is retried or caught up. The clock is the registered <see cref="TimeProvider"/>, if there is one. A store without
+    /// An occurrence starts late if the previous run has not ended, or if the store is unavailable. It is logged as missed
+    /// when the next one is due, or after half of <see cref="ScheduledJobOptions.MinHold"/>. A run that has started is
+    /// never retried. The clock is the registered <see cref="TimeProvider"/>, if there is one. A store without
     /// a minimum hold time stops the host at start-up. An outage does not.
     /// </remarks>
     /// <typeparam name="TJob">The job. Unless it is registered already, it becomes a scoped service.</typeparam>
@@ -34,6 +35,6 @@ public static class ScheduledJobExtensions
             throw new InvalidOperationException($"Another scheduled job has the name '{name}'. Each job needs its own.");
         }
         services.TryAddScoped<TJob>();
-        return services.AddSingleton(schedule).AddSingleton<IHostedService>(root => new JobRunner(root, schedule));
+        return services.AddSingleton(schedule).AddSingleton<IHostedService>(root => new JobRunner(new(root, options.Provider), schedule));
     }
 }

@@ -13,8 +13,8 @@ public sealed class ScheduledJobOptions
     public TimeSpan? MinHold { get; set; }
 
     /// <summary>
-    /// When a run is canceled: 100 ms to 30 days, or <see cref="Timeout.InfiniteTimeSpan"/>. Default: twice the time
-    /// to the next occurrence, within 1 hour to 30 days.
+    /// When a run is canceled: 100 ms to 30 days, or <see cref="Timeout.InfiniteTimeSpan"/>. Default: the time
+    /// until the occurrence after the next one, within 1 hour to 30 days.
     /// </summary>
     public TimeSpan? MaxHold { get; set; }
 

@@ -51,7 +51,10 @@ public static class LockProviderExtensions
         locks.RunAsync(request, IgnoringHandle(work), timeout, cancellationToken);
 
     /// <summary>Runs the work under a lock, unless the lock is busy. Without a timeout it tries once.</summary>
-    /// <remarks>The work is canceled as in <c>RunAsync</c>.</remarks>
+    /// <remarks>
+    /// The work is canceled as in <c>RunAsync</c>. A busy lock does not prove that another caller does the work: after a
+    /// lost reply or a split vote on Redlock, all callers can find it busy. For work that must run, use <c>AddScheduledJob</c>.
+    /// </remarks>
     /// <returns>Whether the work ran, and its result if it has one. It does not run if the lock is busy.</returns>
     /// <exception cref="LockLostException">The lock ended before the work did.</exception>
     /// <exception cref="LockStoreException">The store failed until the timeout.</exception>

@@ -143,12 +143,13 @@ sealed record LogEntry(LogLevel Level, string? Event, string Text, object? LockN
 sealed class RecordingLogger : ILoggerProvider, ILogger
 {
     public ConcurrentQueue<LogEntry> Entries { get; } = new();
+    public LogLevel Level { get; set; } = LogLevel.Warning;
 
     public IEnumerable<LogEntry> Named(string name) => Entries.Where(entry => entry.Event == name);
 
     ILogger ILoggerProvider.CreateLogger(string category) => this;
     IDisposable? ILogger.BeginScope<T>(T state) => null;
-    bool ILogger.IsEnabled(LogLevel level) => level >= LogLevel.Warning;
+    bool ILogger.IsEnabled(LogLevel level) => level >= Level;
     void IDisposable.Dispose() { }
 
     void ILogger.Log<T>(LogLevel level, EventId id, T state, Exception? error, Func<T, Exception?, string> format)

@@ -1,0 +1,31 @@
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Logging;
+
+namespace Pawl.Scheduling;
+
+/// <summary>What one scheduled job needs from the application's container.</summary>
+internal sealed class JobServices
+{
+    private readonly string? providerKey;
+
+    public JobServices(IServiceProvider root, string? providerKey)
+    {
+        (Root, this.providerKey) = (root, providerKey);
+        Logger = root.GetRequiredService<ILoggerFactory>().CreateLogger("Pawl.Scheduling");
+        Time = root.GetService<TimeProvider>() ?? TimeProvider.System;
+        Locks = Find<ILockProvider>(root) ?? throw new InvalidOperationException(
+            providerKey is null ? "AddScheduledJob needs AddPawl." : $"AddScheduledJob needs AddKeyedPawl with the key '{providerKey}'.");
+        Admin = Locks as ILockAdmin ?? Find<ILockAdmin>(root);
+    }
+
+    public IServiceProvider Root { get; }
+    public ILogger Logger { get; }
+    public TimeProvider Time { get; }
+    public ILockProvider Locks { get; }
+
+    /// <summary>Null if the application has registered its own provider without <c>AddPawl</c>.</summary>
+    public ILockAdmin? Admin { get; }
+
+    private T? Find<T>(IServiceProvider services) =>
+        providerKey is null ? services.GetService<T>() : services.GetKeyedService<T>(providerKey);
+}

@@ -1,0 +1,182 @@
+using System.Collections.Concurrent;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Logging;
+using Microsoft.Extensions.Time.Testing;
+using Pawl.Scheduling;
+
+/// <summary>One occurrence on one instance, with a fault at a chosen step. tests/faults/accounts.py has real faults.</summary>
+public sealed class ScheduledJobTests : IAsyncDisposable
+{
+    private const string StartRecord = "k:2030-01-04T17:55:00Z";
+    private static readonly DateTimeOffset FridayEvening = new(2030, 1, 4, 17, 55, 0, default);
+
+    private readonly FakeTimeProvider clock = new(FridayEvening - Seconds(1));
+    private readonly ConcurrentQueue<LockRequest> granted = new();
+    private readonly WebApp app;
+    private Func<CancellationToken, Task> work = _ => Task.CompletedTask;
+    private Func<Task>? afterRecordGrant;
+    private string prefix = "";
+    private int runs;
+
+    public ScheduledJobTests()
+    {
+        app = new(services => services.AddPawl(NewMemoryUrl())
+            .AddLogging(logging => logging.AddFilter("Pawl.Scheduling", LogLevel.Debug))
+            .AddSingleton<ILockProvider>(root => new Decorator(root.GetRequiredService<LockProvider>()) { Rewrite = AddPrefix, AfterGrant = OnGrantAsync })
+            .AddSingleton<TimeProvider>(clock).AddSingleton(this)
+            .AddScheduledJob<Job>("k", "*/5 9-17 * * MON-FRI"));
+        app.Log.Level = LogLevel.Debug;
+    }
+
+    public ValueTask DisposeAsync() => app.DisposeAsync();
+
+    [Theory, InlineData("k"), InlineData(StartRecord)]
+    public async Task AGrantThatNobodyUsesOnlyDelaysTheRun(string name)
+    {
+        await using (await app.Locks.AcquireAsync(new(name) { Reentrant = false }))
+        {
+            await BecomeDueAsync();
+            await Eventually(() => app.Log.Named("JobDelayed").Any() || Outcome is not null);
+            Assert.Equal(0, runs);
+        }
+        await ExpectAsync("JobFinished", runs: 1);
+    }
+
+    [Fact]
+    public async Task ALockThatIsBusyUntilTheDeadlineIsReportedAsAMiss()
+    {
+        await using var abandoned = await app.Locks.AcquireAsync(StartRecord);
+        await BecomeDueAsync();
+        await Eventually(() => !granted.IsEmpty);
+        clock.Advance(TimeSpan.FromMinutes(30));
+        await ExpectAsync("JobMissed", runs: 0);
+    }
+
+    [Theory, InlineData(false), InlineData(true)]
+    public async Task AnotherInstancesRecordEndsTheAttempts(bool isStillRunning)
+    {
+        await using var running = isStillRunning ? await app.Locks.AcquireAsync(new("k") { Reentrant = false }) : null;
+        await app.Locks.CanEnter(new(StartRecord) { MinHold = 10 * Long });
+        await BecomeDueAsync();
+        await ExpectAsync("JobStartedElsewhere", runs: 0);
+    }
+
+    [Theory, InlineData(false), InlineData(true)]
+    public async Task TheWorkStartsOnlyWithARecordThatSurvivesACrash(bool losesFirstRecord)
+    {
+        if (losesFirstRecord)
+            afterRecordGrant = () => app.Locks.ForceReleaseAsync(StartRecord, immediately: true);
+        work = async _ => Assert.Equal(LockHolderState.MinHold, (await app.Locks.InspectAsync(StartRecord))?.Holders[0].State);
+        await BecomeDueAsync();
+        await ExpectAsync("JobFinished", runs: 1);
+    }
+
+    [Fact]
+    public async Task AGrantAfterAnotherRecordCouldHaveExpiredStartsNothing()
+    {
+        afterRecordGrant = () => Task.Run(() => clock.Advance(TimeSpan.FromMinutes(30)));
+        await BecomeDueAsync();
+        await ExpectAsync("JobMissed", runs: 0);
+    }
+
+    [Fact]
+    public async Task ARecordedRunSurvivesAShutdownAndALossBeforeItsStart()
+    {
+        afterRecordGrant = () =>
+        {
+            app.Host.Lifetime.StopApplication();
+            return app.Locks.ForceReleaseAsync("k", immediately: true);
+        };
+        await BecomeDueAsync();
+        await ExpectAsync("JobFinished", runs: 1);
+    }
+
+    [Fact]
+    public async Task AShutdownCancelsARunOnlyAtTheHostsDeadline()
+    {
+        work = async ct => await Task.Delay(Timeout.Infinite, ct).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
+        await BecomeDueAsync();
+        await Eventually(() => runs == 1);
+        using var deadline = new CancellationTokenSource();
+        var shutdown = app.Host.StopAsync(deadline.Token);
+        await Task.WhenAny(shutdown, Task.Delay(Seconds(6)));
+        Assert.Null(Outcome);
+        await deadline.CancelAsync();
+        await ExpectAsync("JobFailed", runs: 1);
+        Assert.Contains("ShutdownTimeout", Assert.Single(app.Log.Named("JobAborted")).Text);
+        Assert.True(await app.Locks.CanEnter("k"));
+    }
+
+    [Fact]
+    public async Task ARunThatIgnoresALossIsNotReportedAsFinished()
+    {
+        work = _ => app.Locks.ForceReleaseAsync("k");
+        await BecomeDueAsync();
+        await ExpectAsync("JobFailed", runs: 1);
+    }
+
+    [Fact]
+    public async Task AHungRunBeforeAWeekendEndsAtMondaysSecondOccurrence()
+    {
+        await BecomeDueAsync();
+        await ExpectAsync("JobFinished", runs: 1);
+        Assert.Equal(new DateTimeOffset(2030, 1, 7, 9, 5, 0, default), FridayEvening + granted.First().MaxHold);
+    }
+
+    [Fact]
+    public async Task ADecoratorMayAddAPrefix()
+    {
+        prefix = "tenant:";
+        await BecomeDueAsync();
+        await ExpectAsync("JobFinished", runs: 1);
+    }
+
+    [Fact]
+    public void OnlyAWeekdayThatQuartzReadsDifferentlyIsRefused()
+    {
+        foreach (var weekdays in new[] { "2", "2-6", "MON,4", "6L", "6#3", "1/2" })
+            Assert.Contains("Quartz", Assert.Throws<ArgumentException>(() => Add($"0 0 9 ? * {weekdays}")).Message);
+        foreach (var cron in new[] { "0 0 9 ? * MON-FRI", "0 0 9 ? * FRI#3", "0 0 9 ? * *", "0 0 9 1 * ?", "0 9 * * 1-5", "0 0 9 * * 1" })
+            Add(cron);
+
+        static void Add(string cron) => new ServiceCollection().AddScheduledJob<Job>("k", cron);
+    }
+
+    private string? Outcome => app.Log.Entries.Select(entry => entry.Event)
+        .SingleOrDefault(name => name is "JobFinished" or "JobFailed" or "JobMissed" or "JobStartedElsewhere");
+
+    private async Task ExpectAsync(string outcome, int runs)
+    {
+        await Eventually(() => Outcome is not null);
+        Assert.Equal((outcome, runs), (Outcome, this.runs));
+    }
+
+    /// <summary>A single step of the clock could fall between the scheduler's reading of the time and its sleep.</summary>
+    private async Task BecomeDueAsync()
+    {
+        await app.Host.StartAsync();
+        await Eventually(async () =>
+        {
+            clock.Advance(Seconds(0.1));
+            return !granted.IsEmpty || Outcome is not null || await app.Locks.InspectAsync("k") is { WaiterCount: 1 };
+        });
+    }
+
+    private LockRequest AddPrefix(LockRequest request) =>
+        prefix == "" ? request : new(prefix + request) { MinHold = request.MinHold };
+
+    private Task OnGrantAsync(LockRequest request)
+    {
+        granted.Enqueue(request);
+        return request.Names is [StartRecord] && Interlocked.Exchange(ref afterRecordGrant, null) is { } fault ? fault() : Task.CompletedTask;
+    }
+
+    private sealed class Job(ScheduledJobTests test) : IScheduledJob
+    {
+        public Task RunAsync(ScheduledRun run, CancellationToken ct)
+        {
+            Interlocked.Increment(ref test.runs);
+            return test.work(ct);
+        }
+    }
+}
