@@ -11,24 +11,35 @@ public static class LeaderServiceExtensions
     /// <remarks>
     /// Each term has a new object and its own scope. The service is stopped at a loss and at shutdown, and the lock is
     /// released after that. An exception is logged and ends the term, and the instance competes again after 1 to 30 s.
-    /// A service that returns keeps the lock, so it runs again only when the leader changes.
+    /// A service that returns keeps the lock, so it runs again only when the leader changes. A service that still runs
+    /// 10 s after a loss is logged as an error, and again every minute.
     /// </remarks>
     /// <typeparam name="TService">
     /// Usually a <see cref="BackgroundService"/>. For the fencing token, its constructor can take an <see cref="ILockHandle"/>.
     /// The <c>StopAsync</c> of any other service must wait for its work, such as a running timer callback.
+    /// If <c>StartAsync</c> throws, the service is disposed without a call of <c>StopAsync</c>.
     /// </typeparam>
     /// <param name="services">The application's services, with <c>AddPawl</c>.</param>
     /// <param name="name">The lock name.</param>
-    /// <param name="lease">How long a crashed leader blocks the next: 100 ms to 1 hour. Default: <see cref="PawlOptions.Lease"/>.</param>
-    /// <param name="provider">The key that was passed to <c>AddKeyedPawl</c>. Null selects the provider of <c>AddPawl</c>.</param>
+    /// <param name="configure">Sets the lease or the provider.</param>
     /// <exception cref="ArgumentException">The name is empty, or the lease is out of range.</exception>
-    /// <exception cref="InvalidOperationException">Another leader service has the same name, and would never run beside it.</exception>
+    /// <exception cref="InvalidOperationException">
+    /// Another leader service has the same name, or the service is an <see cref="IHostedLifecycleService"/>.
+    /// </exception>
     public static IServiceCollection AddLeaderService<[DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)] TService>(
-        this IServiceCollection services, string name, TimeSpan? lease = null, string? provider = null)
+        this IServiceCollection services, string name, Action<LeaderServiceOptions>? configure = null)
         where TService : class, IHostedService
     {
         ArgumentException.ThrowIfNullOrEmpty(name);
-        var request = new LockRequest(name) { Lease = lease, MaxHold = Timeout.InfiniteTimeSpan };
+        if (typeof(TService).IsAssignableTo(typeof(IHostedLifecycleService)))
+        {
+            throw new InvalidOperationException($"{typeof(TService).Name} is an IHostedLifecycleService, but a leader starts and stops"
+                + " with its lock, not with the host. Move its work to StartAsync and StopAsync, and implement only IHostedService.");
+        }
+        var options = new LeaderServiceOptions();
+        configure?.Invoke(options);
+        var provider = options.Provider;
+        var request = new LockRequest(name) { Lease = options.Lease, MaxHold = Timeout.InfiniteTimeSpan };
         var registration = new Registration(name, provider);
         if (services.Any(service => service.ServiceType == typeof(Registration) && registration.Equals(service.ImplementationInstance)))
             throw new InvalidOperationException($"AddLeaderService was already called with the name '{name}'. Each service needs its own.");

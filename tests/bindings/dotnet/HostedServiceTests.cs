@@ -1,6 +1,7 @@
 using System.Collections.Concurrent;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Time.Testing;
 using Pawl.Scheduling;
 
 /// <summary>Leaders and scheduled jobs in one process. test_hosted_services.py has several.</summary>
@@ -38,6 +39,54 @@ public sealed class HostedServiceTests
         Assert.False(await app.Locks.CanEnter("k", Short));
         finish.SetResult();
         Assert.True(await app.Locks.CanEnter("k", Long));
+    }
+
+    [Fact]
+    public async Task AFailedStartLogsItsCauseAndFreesTheLock()
+    {
+        await using var app = await StartAsync(services => services.AddLeaderService<BrokenService>("k"));
+        await Eventually(() => app.Log.Named("LeaderFailed").Any());
+        Assert.Equal("the cause", app.Log.Named("LeaderFailed").First().Error?.Message);
+        Assert.True(await app.Locks.CanEnter("k", Long));
+    }
+
+    [Fact]
+    public async Task ALeaderThatIgnoresALossIsLoggedEveryMinuteUntilItStops()
+    {
+        var (clock, lost, finish) = (new FakeTimeProvider(), new TaskCompletionSource(), new TaskCompletionSource());
+        await using var app = await StartAsync(services => services.AddSingleton<TimeProvider>(clock).AddLeaderService<Worker>("k"), ct =>
+        {
+            ct.Register(() => lost.TrySetResult());
+            return finish.Task;
+        });
+        await Eventually(() => !workers.IsEmpty);
+        Assert.Equal(0, ReportsAfter(100));
+        await app.Locks.ForceReleaseAsync("k");
+        await lost.Task.WaitAsync(Long);
+        Assert.Equal([0, 1, 1, 2], [ReportsAfter(9), ReportsAfter(1), ReportsAfter(59), ReportsAfter(1)]);
+        Assert.False(app.Host.Lifetime.ApplicationStopping.IsCancellationRequested);
+        finish.SetResult();
+        await Eventually(() => app.Log.Named("LeaderFailed").Any());
+        Assert.Equal(2, ReportsAfter(100));
+
+        int ReportsAfter(int seconds)
+        {
+            clock.Advance(Seconds(seconds));
+            return app.Log.Named("LeaderOutlivesLock").Count();
+        }
+    }
+
+    [Fact]
+    public async Task AFailedLeaderThatDoesNotStopIsLogged()
+    {
+        var clock = new FakeTimeProvider();
+        await using var app = await StartAsync(services => services.AddSingleton<TimeProvider>(clock).AddLeaderService<HungService>("k"));
+        await Eventually(() =>
+        {
+            clock.Advance(Seconds(10));
+            return app.Log.Named("FailedLeaderKeepsLock").Any();
+        });
+        Assert.Equal("the cause", app.Log.Named("LeaderFailed").First().Error?.Message);
     }
 
     [Fact]
@@ -90,8 +139,26 @@ public sealed class HostedServiceTests
         await RefusedAsync("needs its own", services => services.AddScheduledJob<Worker>("k", "@daily").AddScheduledJob<IScheduledJob>("k", "@daily"));
         await RefusedAsync("needs its own", services => services.AddLeaderService<Worker>("k").AddLeaderService<Worker>("k"));
         await RefusedAsync("Remove its AddHostedService", services => services.AddLeaderService<Worker>("k").AddHostedService<Worker>());
+        await RefusedAsync("implement only IHostedService", services => services.AddLeaderService<IHostedLifecycleService>("k"));
+        await RefusedAsync("Lease", services => services.AddLeaderService<Worker>("k", options => options.Lease = TimeSpan.Zero));
         if (!OperatingSystem.IsWindows()) // which lacks ZooKeeper
             await RefusedAsync("needs a minimum hold", services => services.AddScheduledJob<Worker>("k", "@daily"), "zookeeper://127.0.0.1:1");
+    }
+
+    private sealed class BrokenService : IHostedService, IDisposable
+    {
+        public Task StartAsync(CancellationToken ct) => throw new IOException("the cause");
+
+        public Task StopAsync(CancellationToken ct) => Task.Delay(Timeout.Infinite, ct);
+
+        public void Dispose() => throw new NullReferenceException();
+    }
+
+    private sealed class HungService : BackgroundService
+    {
+        public override Task StopAsync(CancellationToken ct) => Task.Delay(Timeout.Infinite, ct);
+
+        protected override Task ExecuteAsync(CancellationToken ct) => throw new IOException("the cause");
     }
 
     private sealed class Worker(ConcurrentQueue<Worker> started, Func<CancellationToken, Task> work) : BackgroundService, IScheduledJob

@@ -5,11 +5,16 @@ using Pawl.Scheduling;
 var builder = WebApplication.CreateSlimBuilder(args);
 var settings = builder.Configuration;
 builder.Logging.AddFilter("Microsoft", LogLevel.Warning).AddFilter("Pawl.Scheduling", LogLevel.Debug);
+if (settings.GetValue<int?>("NightlyJobs") is { } nightlyJobs)
+{
+    Shop.Run(builder, nightlyJobs);
+    return;
+}
 builder.Services.AddKeyedPawl("second", settings.GetConnectionString("Redis"));
 if (settings["Cron"] is { } cron)
 {
     builder.Services.AddSingleton<TimeProvider>(new ShiftedClock(settings.GetValue<double>("Skew")));
-    builder.Services.AddLeaderService<Leader>("leader", provider: "second");
+    builder.Services.AddLeaderService<Leader>("leader", options => options.Provider = "second");
     builder.Services.AddScheduledJob<Job>("job", cron, options =>
         (options.Provider, options.TimeZone) = ("second", TimeZoneInfo.FindSystemTimeZoneById("Europe/Berlin")));
 }

@@ -58,4 +58,12 @@ internal static partial class Log
 
     [LoggerMessage(13, LogLevel.Error, "{Service} or its lock {LockName} failed, so this instance is not the leader")]
     public static partial void LeaderFailed(this ILogger logger, Exception error, string service, string lockName);
+
+    [LoggerMessage(14, LogLevel.Error, "{Service} is still running although it has lost lock {LockName}, so there may be two"
+        + " leaders. It must stop when its cancellation token is canceled")]
+    public static partial void LeaderOutlivesLock(this ILogger logger, string service, string lockName);
+
+    [LoggerMessage(15, LogLevel.Error, "{Service} has failed, but has not stopped yet. Until it stops, it keeps lock {LockName},"
+        + " and no other instance can lead")]
+    public static partial void FailedLeaderKeepsLock(this ILogger logger, string service, string lockName);
 }

@@ -10,6 +10,7 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
     [DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)] Type serviceType) : BackgroundService
 {
     private static readonly TimeSpan FirstDelay = TimeSpan.FromSeconds(1), LongestDelay = TimeSpan.FromSeconds(30);
+    private static readonly TimeSpan FirstReportDelay = TimeSpan.FromSeconds(10), ReportInterval = TimeSpan.FromMinutes(1);
 
     [DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)]
     private readonly Type type = serviceType;
@@ -51,42 +52,67 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
     private async Task LeadAsync(ILockHandle handle, CancellationToken termEnded)
     {
         logger.LeaderStarting(type.Name, request.ToString(), handle.FencingToken);
+        using var overdue = time.CreateTimer(_ => ReportOverdueStop(handle), null, Timeout.InfiniteTimeSpan, Timeout.InfiniteTimeSpan);
+        using var onLoss = handle.LostToken.Register(() => overdue.Change(FirstReportDelay, ReportInterval));
         await using var scope = root.CreateAsyncScope();
         var takesHandle = type.GetConstructors().SelectMany(each => each.GetParameters()).Any(each => each.ParameterType == typeof(ILockHandle));
         var service = (IHostedService)ActivatorUtilities.CreateInstance(scope.ServiceProvider, type, takesHandle ? [handle] : []);
         await using var asyncDisposal = service as IAsyncDisposable;
         using var disposal = asyncDisposal is null ? service as IDisposable : null;
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(termEnded);
+        var hasStarted = false;
         try
         {
             await service.StartAsync(stop.Token); // a BackgroundService links its own token to this one
-            if (service is BackgroundService { ExecuteTask: { } work })
-            {
-                await work.WaitAsync(termEnded);
-                termEnded.ThrowIfCancellationRequested();
-                logger.LeaderFinished(type.Name, request.ToString());
-            }
-            await Task.Delay(Timeout.Infinite, termEnded);
+            hasStarted = true;
+            await WaitForEndOfTermAsync(service, termEnded);
+        }
+        catch (Exception error) when (error is not OperationCanceledException || !termEnded.IsCancellationRequested)
+        {
+            // Log the cause now. Stopping or disposing a broken service can hang, or throw another exception.
+            logger.LeaderFailed(error, type.Name, request.ToString());
+            overdue.Change(FirstReportDelay, ReportInterval);
         }
         finally
         {
-            await StopServiceAsync(service, stop);
+            await StopServiceAsync(service, hasStarted, stop);
         }
     }
 
-    /// <summary>It has no timeout. If the host gives up first, the lock is left to expire instead of being released.</summary>
-    private static async Task StopServiceAsync(IHostedService service, CancellationTokenSource stop)
+    private async Task WaitForEndOfTermAsync(IHostedService service, CancellationToken termEnded)
     {
+        if (service is BackgroundService { ExecuteTask: { } work })
+        {
+            await work.WaitAsync(termEnded);
+            termEnded.ThrowIfCancellationRequested();
+            logger.LeaderFinished(type.Name, request.ToString());
+        }
+        await Task.Delay(Timeout.Infinite, termEnded);
+    }
+
+    private void ReportOverdueStop(ILockHandle handle)
+    {
+        if (handle.LostToken.IsCancellationRequested)
+            logger.LeaderOutlivesLock(type.Name, request.ToString());
+        else
+            logger.FailedLeaderKeepsLock(type.Name, request.ToString());
+    }
+
+    /// <summary>Waits without a timeout, because the lock must not be released under running work.</summary>
+    private static async Task StopServiceAsync(IHostedService service, bool hasStarted, CancellationTokenSource stop)
+    {
+        var runningWork = service is BackgroundService { ExecuteTask: { IsCompleted: false } work } ? work : Task.CompletedTask;
         try
         {
-            await service.StopAsync(CancellationToken.None);
+            // After a failed start, StopAsync could wait forever for work that never began.
+            if (hasStarted)
+                await service.StopAsync(CancellationToken.None);
         }
         finally
         {
             // An override of StopAsync can fail, or return while the work is still running.
             await stop.CancelAsync().ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
-            if (service is BackgroundService { ExecuteTask: { } work })
-                await work;
+            await runningWork;
         }
     }
 }
