@@ -43,6 +43,8 @@ jobs:
             run: ./dev fuzz --minutes 10
           - name: Comparison with SET NX
             run: ./dev compare
+          - name: Accounts of orders and jobs
+            run: ./dev accounts
     steps:
       - run: apt-get update && apt-get install -y ca-certificates curl git
       - uses: actions/checkout@v4

@@ -99,6 +99,13 @@ class Trial(contextlib.ExitStack):
         for server in self.victims:
             server.kill()
             self.timeline.enter(1, 0, server.spawn)
+        if self.store_name == "sentinel":
+            self.timeline.enter(1, 0, self.forget_earlier_starts)
+
+    def forget_earlier_starts(self):
+        """A primary without persistence loses its minimum holds, so a late host can repeat a job."""
+        ledger = self.read_accounts().ledger
+        self.may_repeat.update(entry.subject for entry in ledger if entry.kind == "started")
 
     def slow(self):
         self.set_links_for_event(delay_s=SLOW_REPLY_S)

@@ -33,7 +33,7 @@ def test_split_vote_is_no_reason_to_skip(tmp_path):
     """Each node has another holder, so nobody has a majority."""
     with Redlock(size=3) as store:
         for node in store.members:
-            pawl(node, "acquire", "--lease", "10m", "k", code=0)
+            pawl(f"{node.url}?recovery_period=30s", "acquire", "--lease", "30s", "k", code=0)
         with started(store, "run", "--on-busy", "skip", "k", "--", "touch", tmp_path / "ran") as run:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 run.wait(3)
