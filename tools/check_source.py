@@ -43,7 +43,7 @@ PYTHON_LAYERS = [
     {"_green", "_http", "_options", "_records", "_transaction", "_values"},
     {"_credentials", "_names", "_owner"},
     {"_connection"},
-    {"_background", "_hold", "_thread_pool"},
+    {"_hold"},
     {"_atomic"},
     {"_request"},
     {"_frameworks"},

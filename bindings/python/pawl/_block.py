@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from . import _native as native
 from ._connection import call_in_loop
 from ._errors import LockLost, UsageError
-from ._frameworks import check_before_commit, require_middleware_for_dependency, scope_that_keeps
+from ._frameworks import check_before_commit, refuse_in_sync_dependency, scope_that_keeps
 from ._hold import Hold, logging_late_loss
 from ._request import RequestScope
 
@@ -105,7 +105,7 @@ class Block:
             # The garbage collector closes generators on any thread or greenlet, which must not wait.
             if isinstance(error, GeneratorExit):
                 self.hold._abandon()
-            elif not (self._request_scope and self._request_scope.keep(self.hold, self.task)):
+            elif not (self._request_scope and self._request_scope.keep(self.hold)):
                 self.hold.release()
         except LockLost:
             if error is None:
@@ -117,7 +117,7 @@ class Block:
         released = None
         if isinstance(error, GeneratorExit):  # a coroutine that is being closed must not suspend
             self.hold._abandon()
-        elif not (self._request_scope and self._request_scope.keep(self.hold, self.task)):
+        elif not (self._request_scope and self._request_scope.keep(self.hold)):
             released = self.hold._start_release()
         canceled_by_loss = self._withdraw_cancel() and isinstance(error, asyncio.CancelledError)
 
@@ -229,7 +229,7 @@ class BlockManager(native.Unpicklable, Generic[_Handle]):
         block = self._claim_block()
         try:
             handle = self._acquire_for(block)
-            require_middleware_for_dependency(sys._getframe(1))
+            refuse_in_sync_dependency(sys._getframe(1))
             block.begin()
             return handle
         except BaseException:

@@ -6,7 +6,10 @@ framework is used only if the application has already loaded it.
 
 # Django has type stubs only in some environments.
 # mypy: no-warn-unused-ignores
+import ast
+import functools
 import inspect
+import linecache
 import sys
 from types import FrameType
 
@@ -16,28 +19,50 @@ from ._errors import UsageError, describe
 from ._hold import Hold
 from ._request import Middleware, RequestScope, current
 
+FASTAPI_REPLACEMENT = """Lock inside the endpoint, and commit and close the session in the block:
 
-def require_middleware_for_dependency(caller: FrameType) -> None:
-    """Refuse a `with` block in a synchronous FastAPI dependency, unless the middleware guards it.
+    with locks.lock(name) as handle, session:  # `async with` in an `async def`
+        ...  # read and write
+        handle.check()
+        session.commit()"""
 
-    FastAPI leaves that block after it has sent the response, too late to report a loss.
+
+def refuse_in_sync_dependency(caller: FrameType) -> None:
+    """Refuse a block that lasts across the `yield` of a synchronous FastAPI dependency.
+
+    Its waiters would block all threads of the pool, and the holder needs one to run the endpoint.
     """
-    if "fastapi" in sys.modules and not current.get() and _is_sync_dependency(caller):
+    if "fastapi" not in sys.modules or not (frames := _frames_of_sync_dependency(caller)):
+        return
+    if not any(_ends_before_yield(frame.f_code.co_filename, frame.f_lineno) for frame in frames):
         raise UsageError(
-            "a lock in a synchronous FastAPI dependency could be lost without failing "
-            "the request. Call app.add_middleware(pawl.asgi.ErrorMiddleware)"
+            "a lock that is held across the `yield` of a `def` dependency can deadlock FastAPI's "
+            f"thread pool. {FASTAPI_REPLACEMENT}"
         )
 
 
-def _is_sync_dependency(frame: FrameType | None) -> bool:
+def _frames_of_sync_dependency(frame: FrameType | None) -> list[FrameType]:
     """FastAPI wraps the generator with contextlib, and enters that on a worker thread of AnyIO."""
-    is_wrapped = False
+    generators, is_wrapped = [], False
     while frame:
         package = frame.f_globals.get("__name__", "").partition(".")[0]
-        if package != "contextlib" and not frame.f_code.co_flags & inspect.CO_GENERATOR:
-            return is_wrapped and package == "anyio"
+        if frame.f_code.co_flags & inspect.CO_GENERATOR:
+            generators.append(frame)
+        elif package != "contextlib":
+            return generators if is_wrapped and package == "anyio" else []
         is_wrapped, frame = package == "contextlib", frame.f_back
-    return False
+    return []
+
+
+@functools.cache
+def _ends_before_yield(filename: str, line: int) -> bool:
+    """Whether the line is in a `with` statement that has no `yield`. False without the source."""
+    return any(
+        isinstance(node, ast.With)
+        and node.lineno <= line <= (node.end_lineno or 0)
+        and not any(isinstance(inner, (ast.Yield, ast.YieldFrom)) for inner in ast.walk(node))
+        for node in ast.walk(ast.parse("".join(linecache.getlines(filename))))
+    )
 
 
 def scope_that_keeps(hold: Hold) -> RequestScope | None:

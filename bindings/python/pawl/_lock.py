@@ -99,8 +99,9 @@ class Lock(BlockManager[Handle]):
         """Decorate a function or coroutine function so that each call holds the lock.
 
         A str name is a template for the call's arguments, such as "order:{order.id}". The function
-        gets its handle from pawl.current_handle(). Under pawl's middleware, a web endpoint holds
-        the lock until its request has ended.
+        gets its handle from pawl.current_handle(). Under pawl's middleware, a Django view holds
+        the lock until its request has ended, and a FastAPI or Starlette endpoint raises UsageError.
+        Anywhere else, the lock ends with the function, so the function itself must commit.
 
         Equal values give the same name, and a collection gives one name for each element. A call
         raises InvalidLockName for an empty value, and UsageError for one without a stable text,
@@ -117,11 +118,7 @@ class Lock(BlockManager[Handle]):
         def lock_for(*args: object, **kwargs: object) -> Lock:
             settings = self._settings
             if request := _request.current.get():
-                is_endpoint = request.is_endpoint(function, args)
-                # In doubt, keep the lock. But a throttled helper would use up its own permits.
-                if is_endpoint is None:
-                    is_endpoint = self._settings.options.mode != native.MODE_SEMAPHORE
-                settings = settings._replace(guards_endpoint=is_endpoint)
+                settings = settings._replace(guards_endpoint=request.keeps_lock_of(function, args))
             return Lock(names_for(*args, **kwargs), settings)
 
         def locked(*args: object, **kwargs: object) -> object:
@@ -133,12 +130,11 @@ class Lock(BlockManager[Handle]):
                     f"{result.__name__} would run after the release: "
                     "put the lock decorator directly above `async def`"
                 )
-            return _adopt_background(kwargs, result)
+            return result
 
         async def locked_async(*args: object, **kwargs: object) -> object:
             async with lock_for(*args, **kwargs):
-                result = await function(*args, **kwargs)
-            return _adopt_background(kwargs, result)
+                return await function(*args, **kwargs)
 
         wrapper = locked_async if inspect.iscoroutinefunction(function) else locked
         return cast(_Function, functools.update_wrapper(wrapper, function))
@@ -150,13 +146,8 @@ class Lock(BlockManager[Handle]):
         handle = self._new_handle(block)
         options, owner = self._settings.options, self._choose_owner(handle, block)
         wait_ms = default_wait_ms or self._settings.connector.wait_ms
-        request = _request.current.get()
         try:
-            if request and request.thread_pool:
-                with request.thread_pool.waiting_for(handle.names) as may_wait:
-                    handle._acquire(options if may_wait else _as_try(options), owner, wait_ms)
-            else:
-                handle._acquire(options, owner, wait_ms)
+            handle._acquire(options, owner, wait_ms)
         except LockBusy as error:
             _explain_own_hold(error, handle)
             raise
@@ -206,28 +197,14 @@ class Lock(BlockManager[Handle]):
         blocks = _blocks_with_names(handle) if innermost.get() else []
         enclosing = [outer.hold for outer in blocks]
         request = _request.current.get()
-        kept = request.lend(handle, enclosing, current_task()) if request else []
+        kept = request.lend(handle, enclosing) if request else []
         if enclosing or kept:
             lenders = [outer.hold for outer in blocks if outer.task == current_task()] + kept
             owner = explicit or _borrowed_owner(lenders, handle, block is not None) or owner
             handle._reentered = [held for held in enclosing + kept if held.owner == owner]
             for held in handle._reentered:
                 held._check_reentry(handle)
-        if request and request.background and not owner and request.keeps_a_name_of(handle):
-            request.background.note_wait()
         return owner
-
-
-def _adopt_background(arguments: dict[str, object], result: object) -> object:
-    if (request := _request.current.get()) and request.background and request.keeps_locks:
-        request.background.adopt(arguments.values(), result)
-    return result
-
-
-def _as_try(options: native.LockOptions) -> native.LockOptions:
-    options = native.LockOptions.from_buffer_copy(options)
-    options.wait_ms = native.NO_WAIT
-    return options
 
 
 def _literal_name(name: Name | NameFunction) -> str:

@@ -1,7 +1,7 @@
 """The locks of one web request, which the middleware keeps until the request has ended.
 
-A framework commits after the endpoint has returned: Django under ATOMIC_REQUESTS, and FastAPI in a
-dependency. If the endpoint's lock ended with the endpoint, the next holder would read old data.
+Under ATOMIC_REQUESTS, Django commits after the view has returned. If the view's lock ended with the
+view, the next holder would read old data. In other frameworks, the request only checks its locks.
 """
 
 from __future__ import annotations
@@ -13,20 +13,13 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from ._atomic import Transaction
-from ._background import BackgroundWork
 from ._hold import Hold, check_unreleased, logging_late_loss
-from ._thread_pool import ThreadPool
 
-# Gets a decorated function and the positional arguments of its call. None means unknown.
-EndpointTest = Callable[[Callable[..., Any], Sequence[object]], "bool | None"]
+# Gets a decorated function and the positional arguments of its call.
+EndpointTest = Callable[[Callable[..., Any], Sequence[object]], bool]
 
 current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar(
     "request", default=None
-)
-# Kept holds, each with the task or thread that acquired it. A pool reuses a thread for unrelated
-# work, but gives that work another context.
-_kept_here: contextvars.ContextVar[tuple[tuple[Hold, object], ...]] = contextvars.ContextVar(
-    "kept", default=()
 )
 
 
@@ -38,18 +31,12 @@ class RequestScope:
     """Mutable and thread-safe, because the request's tasks and threads have copies of the context.
 
     Attributes:
-        is_own_code: Whether the caller is a step of the request, and not background work. Its
-            argument says whether the caller is on the task or thread that acquired the lock.
-        background: Starlette's background tasks, if the request can have any.
-        thread_pool: Where the request's synchronous code runs, if waiters could use that up.
+        keeps_lock_of: Whether a decorated function's lock must last until the request ends.
         transactions: Django's transactions that have work under the kept holds.
     """
 
-    def __init__(self, is_endpoint: EndpointTest) -> None:
-        self.is_endpoint = is_endpoint
-        self.is_own_code: Callable[[bool], bool] = lambda _: True
-        self.background: BackgroundWork | None = None
-        self.thread_pool: ThreadPool | None = None
+    def __init__(self, keeps_lock_of: EndpointTest) -> None:
+        self.keeps_lock_of = keeps_lock_of
         self.transactions: list[Transaction] = []
         self._mutex = threading.Lock()
         self._is_open = True
@@ -73,7 +60,7 @@ class RequestScope:
         """Raise LockLost if the request still uses a lock that it has lost."""
         check_unreleased(self._acquired)
 
-    def keep(self, hold: Hold, task: object) -> bool:
+    def keep(self, hold: Hold) -> bool:
         """Take over the hold of a block that ends. Return False if the block must release it."""
         # A loss must be raised now, while the framework can still roll back.
         if hold._released or hold._find_loss():
@@ -81,10 +68,9 @@ class RequestScope:
         with self._mutex:
             if self._is_open:
                 self._kept[hold] = None
-                _kept_here.set((*_kept_here.get(), (hold, task)))
             return self._is_open
 
-    def lend(self, hold: Hold, enclosing: Sequence[Hold], task: object) -> list[Hold]:
+    def lend(self, hold: Hold, enclosing: Sequence[Hold]) -> list[Hold]:
         """Return the kept holds that an acquire may re-enter. Each admits one at a time.
 
         Background work must wait, because it would read before the request's commit. A task that
@@ -99,7 +85,6 @@ class RequestScope:
                 if kept not in enclosing
                 and kept._shares_a_name_with(hold)
                 and (borrower is None or borrower._released)
-                and self.is_own_code((kept, task) in _kept_here.get())
             ]
             self._kept.update(dict.fromkeys(lenders, hold))
         return lenders
@@ -134,9 +119,8 @@ class RequestScope:
 
 @contextlib.contextmanager
 def entered(scope: RequestScope) -> Iterator[None]:
-    token, kept_token = current.set(scope), _kept_here.set(())
+    token = current.set(scope)
     try:
         yield
     finally:
-        _kept_here.reset(kept_token)
         current.reset(token)

@@ -1,28 +1,24 @@
 """Middleware for FastAPI, Starlette and other ASGI frameworks."""
 
-import asyncio
 import inspect
-import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 from . import _request
-from ._background import BackgroundWork
-from ._errors import Error, LockLost
+from ._errors import Error, LockLost, UsageError
+from ._frameworks import FASTAPI_REPLACEMENT
 from ._hold import logging_late_loss
 from ._http import CONTENT_TYPE, HANDLED, Body, response_body
-from ._thread_pool import ThreadPool
 
 __all__ = ["ErrorMiddleware"]
 
 
 class ErrorMiddleware:
-    """Keeps a decorated endpoint's lock until the request ends, and responds to lock errors.
+    """Responds to lock errors with the exception's http_status.
 
-    Install it with `app.add_middleware(pawl.asgi.ErrorMiddleware)`, after any middleware that
-    commits. The status is the exception's http_status. A loss that is known before the response
-    gives 503, and one during the response aborts it. Once the response looks complete to the
-    client, a loss is only logged and counted.
+    Install it with `app.add_middleware(pawl.asgi.ErrorMiddleware)`, after any other middleware.
+    A loss that is known before the response gives 503, and one during the response aborts it. Once
+    the response looks complete to the client, a loss is only logged and counted.
     """
 
     def __init__(self, app: Callable[..., Awaitable[None]]) -> None:
@@ -31,14 +27,8 @@ class ErrorMiddleware:
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
-        request = _request.RequestScope(lambda function, _: _is_endpoint(scope, function))
+        request = _request.RequestScope(lambda function, _: _refuse_endpoint(scope, function))
         response = _Response(scope, request, send)
-        request.is_own_code = lambda is_acquirer: _is_called_by_pipeline(
-            default=is_acquirer and not response.has_ended
-        )
-        if (threads := sys.modules.get("anyio.to_thread")) and asyncio._get_running_loop():
-            request.thread_pool = ThreadPool(threads.current_default_thread_limiter())
-            request.background = BackgroundWork()
         try:
             try:
                 with _request.entered(request):
@@ -47,8 +37,6 @@ class ErrorMiddleware:
                     raise response.loss
             finally:
                 await request.close_async()
-                if request.background:
-                    await request.background.finish()
         except Exception as raised:
             error = response.loss or raised  # Starlette can replace an exception of send()
             if response.has_ended:
@@ -61,38 +49,32 @@ class ErrorMiddleware:
                 await response.send_error(error)
 
 
-def _is_endpoint(scope: Any, function: Callable[..., Any]) -> bool | None:
-    endpoint = scope.get("endpoint")  # set by Starlette's router
-    if endpoint is None:  # another framework, or an inner middleware has copied the scope
-        return None
-    if isinstance(endpoint, type):
-        endpoint = getattr(endpoint, scope["method"].lower(), None)
-    return endpoint is not None and inspect.unwrap(endpoint) is inspect.unwrap(function)
+def _refuse_endpoint(scope: Any, function: Callable[..., Any]) -> bool:
+    """Raise UsageError for a decorated endpoint. No other function's lock is kept: return False."""
+    # Starlette's router sets "endpoint", but in a copy if an inner middleware has copied the scope.
+    for endpoint in _endpoints_below(scope.get("endpoint") or scope.get("app")):
+        if isinstance(endpoint, type):
+            endpoint = getattr(endpoint, scope["method"].lower(), None)
+        if endpoint and inspect.unwrap(endpoint) is inspect.unwrap(function):
+            raise UsageError(
+                f"the lock of the decorated endpoint {function.__name__} would end before a "
+                f"dependency or middleware commits. {FASTAPI_REPLACEMENT}"
+            )
+    return False
 
 
-def _is_called_by_pipeline(default: bool) -> bool:
-    """True in middleware, a dependency or a streamed body. False in Starlette's background task.
-
-    Only the call stack tells them apart: they share the request's context, its task and its threads.
-    FastAPI runs a synchronous dependency's commit through contextlib, on a worker thread of AnyIO.
-    """
-    frame, callee = sys._getframe(1).f_back, ""
-    while frame:
-        module = frame.f_globals.get("__name__", "")
-        package = module.partition(".")[0]
-        if package in ("starlette", "fastapi") or module == __name__:
-            return not module.endswith(".background")
-        if package == "anyio" and callee == "contextlib.__exit__":
-            return True
-        callee = f"{module}.{frame.f_code.co_name}"
-        frame = frame.f_back
-    return default
+def _endpoints_below(node: Any) -> Iterator[Any]:
+    """`node` is an application, a mount, a route or an endpoint."""
+    yield getattr(node, "endpoint", node)
+    routes = getattr(node, "routes", None)
+    for route in routes if isinstance(routes, list) else ():
+        yield from _endpoints_below(route)
 
 
 class _Response:
     """Checks the request's locks before each part of a successful response.
 
-    Nothing cancels a synchronous dependency, and its block ends only after the response.
+    A lock can last into the response, as that of an asynchronous dependency or of a stream does.
 
     Under a lock, the headers wait for the first part of the body. A server may buffer them, and an
     abort would then close the connection before the first byte, which makes clients resend.

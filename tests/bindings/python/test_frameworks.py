@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import threading
 import time
 
 import pytest
@@ -31,22 +30,17 @@ def get_statuses(app, paths, concurrency=1):
     return asyncio.run(main())
 
 
-@pytest.mark.parametrize("is_async", [False, True])
-def test_fastapi_dependency_releases_its_own_permit_of_a_shared_lock(client, app, is_async):
+def test_fastapi_dependency_releases_its_own_permit_of_a_shared_lock(client, app):
     from fastapi import Depends
 
     exports, inside = client.lock("e", limit=3, wait=60), []
 
-    def permit():
-        with exports as handle:
-            yield handle
-
-    async def permit_async():
+    async def permit():
         async with exports as handle:
             yield handle
 
     @app.get("/")
-    def export(handle=Depends(permit_async if is_async else permit)):
+    def export(handle=Depends(permit)):
         inside.append(handle)
         time.sleep(0.01)
         assert handle.held and len(inside) <= 3
@@ -63,11 +57,14 @@ def test_fastapi_responds_with_409_if_busy_and_503_after_a_loss_or_outage(client
     app, lock = FastAPI(), client.lock("order:{order_id}", wait=0)
     app.add_middleware(ErrorMiddleware)
 
-    @app.get("/sync/{order_id}")
     @lock
-    def submit(order_id: int, lose: bool = False):
+    def service(order_id, lose):
         if lose:
             client.force_release(f"order:{order_id}")
+
+    @app.get("/sync/{order_id}")
+    def submit(order_id: int, lose: bool = False):
+        service(order_id, lose)
 
     async def work(order_id, lose):
         if lose:
@@ -75,9 +72,8 @@ def test_fastapi_responds_with_409_if_busy_and_503_after_a_loss_or_outage(client
             await asyncio.Event().wait()
 
     @app.get("/async/{order_id}")
-    @lock
     async def submit_async(order_id: int, lose: bool = False):
-        await work(order_id, lose)
+        await lock(work)(order_id, lose)
 
     async def hold(order_id: int):
         async with client.lock(f"order:{order_id}", wait=0):
@@ -105,219 +101,95 @@ def app():
     return app
 
 
-def copying_the_scope(app):
-    """ASGI middleware that follows the specification's advice for changing the scope."""
-    return lambda scope, receive, send: app(dict(scope), receive, send)
-
-
-@pytest.mark.parametrize("is_async, copies_scope", [(False, False), (True, False), (False, True)])
-def test_fastapi_sells_exactly_the_stock_when_a_dependency_commits(client, is_async, copies_scope):
-    from fastapi import Depends, FastAPI, HTTPException
-    from pawl.asgi import ErrorMiddleware
-
-    app, stock = FastAPI(), [5]
-    if copies_scope:
-        app.add_middleware(copying_the_scope)
-    app.add_middleware(ErrorMiddleware)
-
-    def session():
-        staged = []
-        yield staged
-        time.sleep(0.01)
-        stock[:] = staged
-
-    def sell(staged=Depends(session)):
-        staged.append(max(stock[0] - 1, 0))
-        if not stock[0]:
-            raise HTTPException(410)
-
-    async def sell_async(staged=Depends(session)):
-        sell(staged)
-
-    app.get("/")(client.lock("stock", wait=60)(sell_async if is_async else sell))
-    assert sorted(get_statuses(app, ["/"] * 20, concurrency=20)) == [200] * 5 + [410] * 15
-    assert is_free(client, "stock")
-
-
 @pytest.mark.parametrize("has_handler", [False, True])
-def test_fastapi_fails_after_a_loss_under_a_synchronous_dependency(client, app, has_handler):
-    from fastapi import Depends, Response, __version__
+def test_fastapi_fails_after_a_loss_that_the_endpoint_ignores(client, app, has_handler):
+    from fastapi import Depends, Response
 
-    commits_before_response = (0, 106) <= tuple(map(int, __version__.split(".")[:2])) < (0, 118)
-    committed = []
     if has_handler:
         app.exception_handler(pawl.LockLost)(lambda *_: Response(status_code=503))
 
-    def hold():
-        with client.lock("k", max_hold=1) as handle:
-            yield handle
+    async def hold():
+        async with client.lock("k", cancel_on_loss=False):
+            yield
 
-    def session(handle=Depends(hold)):
-        yield
-        if commits_before_response:  # too early for the middleware, as the guide says
-            handle.check()
-        committed.append(True)
-
-    @app.get("/")
-    def work(handle=Depends(hold), _=Depends(session), lose: bool = False):
+    @app.get("/", dependencies=[Depends(hold)])
+    def work(lose: bool = False):
         if lose:
-            await_true(lambda: not handle.held, "the maximum hold time")
+            client.force_release("k")
 
-    assert get_statuses(app, ["/?lose=1"]) == [503] and not committed
-    assert get_statuses(app, ["/"]) == [200] and committed
+    assert get_statuses(app, ["/?lose=1", "/"]) == [503, 200]
 
 
-def test_fastapi_refuses_a_synchronous_dependency_without_the_middleware(client):
+def test_fastapi_refuses_only_a_block_around_the_yield_of_a_def_dependency(client):
     from fastapi import Depends, FastAPI
 
-    app = FastAPI()
+    app, lock = FastAPI(), client.lock("k")
 
     def hold():
-        with client.lock("k"):
+        with lock:
             yield
 
     def hold_in_a_stack():
         with contextlib.ExitStack() as stack:
-            yield stack.enter_context(client.lock("k"))
+            yield stack.enter_context(lock)
 
-    @client.lock("k")
-    def helper():
-        pass
+    def hold_in_a_helper():
+        with contextlib.contextmanager(hold)():
+            yield
 
-    def call_helper():
-        yield helper()
+    def lock_before_and_after():
+        with lock, contextlib.contextmanager(hold)():
+            pass
+        yield lock(lambda: None)()
+        with lock:
+            pass
 
-    for dependency in (hold, hold_in_a_stack, call_helper):
+    for dependency in (hold, hold_in_a_stack, hold_in_a_helper, lock_before_and_after):
         app.get(f"/{dependency.__name__}", dependencies=[Depends(dependency)])(lambda: None)
 
-    for path in ("/hold", "/hold_in_a_stack"):
-        with pytest.raises(pawl.UsageError, match="add_middleware"):
+    for path in ("/hold", "/hold_in_a_stack", "/hold_in_a_helper"):
+        with pytest.raises(pawl.UsageError, match="session.commit"):
             get_statuses(app, [path])
-    assert get_statuses(app, ["/call_helper"]) == [200]  # that lock ends before the endpoint
+    assert get_statuses(app, ["/lock_before_and_after"]) == [200]
 
 
-@pytest.mark.parametrize("is_async", [False, True])
-def test_fastapi_lends_a_kept_lock_to_its_commit_but_not_to_other_tasks(client, app, is_async):
-    from fastapi import Depends
+@pytest.mark.parametrize("copies_scope", [False, True])
+def test_decorated_endpoint_is_refused_below_a_mount_and_in_a_class(client, app, copies_scope):
+    from fastapi import FastAPI
+    from starlette.endpoints import HTTPEndpoint
 
-    entered, refused, children = [], [], []
+    class Orders(HTTPEndpoint):
+        @client.lock("k")
+        async def get(self, request):
+            pass
 
-    def enter(who):
-        try:
-            with client.lock("k", wait=0):
-                entered.append(who)
-        except pawl.LockBusy as error:
-            refused.append("own request holds it" in str(error))
-
-    async def enter_async(who):
-        enter(who)
-
-    def session():
-        yield
-        enter("commit")
-
-    async def session_async():
-        yield
-        await asyncio.create_task(enter_async("task of a dependency"))
-        enter("async commit")
-
-    def work():
-        pass
-
-    async def work_async():
-        children.append(asyncio.create_task(enter_async("child")))
-
-    route = app.get("/", dependencies=[Depends(session), Depends(session_async)])
-    route(client.lock("k")(work_async if is_async else work))
-    assert get_statuses(app, ["/"]) == [200]
-    assert (entered, refused) == (["async commit", "commit"], [True] * (1 + is_async))
-    assert is_free(client, "k")
+    shop = FastAPI()
+    if copies_scope:
+        shop.add_middleware(lambda app: lambda scope, *channels: app(dict(scope), *channels))
+    shop.add_route("/class", Orders)
+    shop.get("/function")(client.lock("k")(lambda: None))
+    app.mount("/shop", shop)
+    for path in ("/shop/class", "/shop/function"):
+        with pytest.raises(pawl.UsageError, match="session.commit"):
+            get_statuses(app, [path])
 
 
-@pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("has_middleware", [False, True])
-def test_fastapi_background_task_gets_the_lock_after_the_commit(client, is_async, has_middleware):
-    from fastapi import BackgroundTasks, Depends, FastAPI, Response
-    from pawl.asgi import ErrorMiddleware
-
-    app, lock, steps = FastAPI(), client.lock("k", wait=30), []
-    if has_middleware:
-        app.middleware("http")(lambda request, call_next: call_next(request))
-    app.add_middleware(ErrorMiddleware)
-
-    def session():
-        yield
-        time.sleep(0.05)
-        steps.append("commit")
-
-    def job():
-        with lock:
-            steps.append("job")
-
-    async def job_async():
-        async with lock:
-            steps.append("job")
-
-    def sell(background: BackgroundTasks):
-        background.add_task(job)
-
-    async def sell_async():
-        return Response(background=job_async)
-
-    app.get("/", dependencies=[Depends(session)])(lock(sell_async if is_async else sell))
-    assert (get_statuses(app, ["/"]), steps) == ([200], ["commit", "job"])
-
-
-@pytest.mark.parametrize("buyers, served", [(100, 100), (400, 200)])
-def test_fastapi_waiters_leave_threads_for_the_holder_and_others(client, app, buyers, served):
-    import anyio.to_thread
-    import httpx
-
-    @app.get("/{sku}", response_model=str)  # validated on another thread, under the lock
-    @client.lock("{sku}", wait=60)
-    def sell(sku: str):
-        return sku
-
-    async def main():
-        pool, threads = anyio.to_thread.current_default_thread_limiter(), threading.active_count()
-        http = httpx.AsyncClient(transport=httpx.ASGITransport(app), base_url="http://a")
-        holder = await client.lock("tea").acquire_async()
-        requests = [asyncio.create_task(http.get("/tea")) for _ in range(buyers)]
-        while pool.borrowed_tokens + sum(request.done() for request in requests) < buyers or (
-            pool.borrowed_tokens > served
-        ):
-            await asyncio.sleep(0.01)
-        assert (await http.get("/cup")).status_code == 200
-        assert threading.active_count() - threads < served + 100
-        await holder.release_async()
-        statuses = sorted(reply.status_code for reply in await asyncio.gather(*requests))
-        assert statuses == [200] * served + [409] * (buyers - served)
-        assert pool.total_tokens == 40
-
-    asyncio.run(main())
-
-
-def test_fastapi_keeps_only_the_endpoints_lock_and_aborts_a_stream_that_loses_it(client, app):
+def test_fastapi_aborts_a_stream_that_loses_its_lock(client, app):
     from fastapi.responses import StreamingResponse
 
-    @client.lock("helper")
-    def helper():
-        pass
+    sent = []
 
     def chunks():
-        assert not is_free(client, "k") and is_free(client, "helper")
-        yield b"first"
-        client.force_release("k")
-        yield b"second"
+        with client.lock("k"):
+            for chunk in (b"first", b"second"):
+                yield chunk
+                sent.append(chunk)
+                client.force_release("k")
 
-    @app.get("/")
-    @client.lock("k")
-    def download():
-        helper()
-        return StreamingResponse(chunks())
-
+    app.get("/")(lambda: StreamingResponse(chunks()))
     with pytest.raises(pawl.LockLost):
         get_statuses(app, ["/"])
+    assert sent == [b"first"]
 
 
 def test_asgi_loss_after_the_response_does_not_reach_the_server(client, redis, caplog):
@@ -334,10 +206,13 @@ def test_asgi_loss_after_the_response_does_not_reach_the_server(client, redis, c
 
 
 def test_fastapi_responds_with_400_to_an_invalid_value_in_a_name(client, app):
-    @app.get("/")
     @client.lock("{name}")
-    async def work(name: str | None = None):
+    async def service(name):
         pass
+
+    @app.get("/")
+    async def work(name: str | None = None):
+        await service(name)
 
     paths = ["/", *(f"/?name={name}" for name in ("", "x" * 513, "a%00b", "pawl:x", "valid"))]
     assert get_statuses(app, paths) == [400] * 5 + [200]

@@ -82,8 +82,9 @@ def test_documented_examples_run(redis, tmp_path, pages):
 def test_examples_of_the_guide_sell_exactly_the_stock(redis, tmp_path):
     code = "".join(examples("docs/bindings/python.md"))
     code = code.replace('"redis://localhost"', f"{redis.url!r}, wait=120")
-    (tmp_path / "guide.py").write_text(code.replace('"shop.db"', '"shop.db", timeout=120'))
     with stores.create("postgresql") as database:
+        code = code.replace("localhost/shop", database.url.partition("://")[2])
+        (tmp_path / "guide.py").write_text(code.replace('"shop.db"', '"shop.db", timeout=120'))
         run_python("-m", "guide_buyers", database.url, cwd=tmp_path)
 
 

@@ -19,7 +19,7 @@ SERVERS = {
     "uwsgi": UWSGI + " --enable-threads",
     "gunicorn": "{python} -m gunicorn --threads 2 -t 0 -b fd://{fd} losing_site:django_wsgi",
     "uvicorn": "{python} -m uvicorn --fd {fd} losing_site:django_asgi",
-    "fastapi": "{python} -m uvicorn --fd {fd} losing_site:fastapi",
+    "fastapi": "{python} -m uvicorn --fd {fd} --lifespan off losing_site:locked_fastapi",
 }
 
 

@@ -35,8 +35,8 @@ def in_parallel(function, arguments):
         return list(pool.map(function, arguments))
 
 
-def order(order_id):
-    return TestClient(guide.app).post(f"/orders/{order_id}").status_code
+def order(path):
+    return http.post(path, headers={"User-Id": "1"}).status_code
 
 
 def buy(cart):
@@ -54,10 +54,12 @@ db = sqlite3.connect("shop.db", isolation_level=None)
 db.execute("UPDATE stock SET count = 5")
 assert sum(in_parallel(guide.sell, ["tea"] * 20)) == 5
 
-db.execute("UPDATE stock SET count = 5")
-assert in_parallel(order, [100] * 20) == [200] * 20
-assert sorted(in_parallel(order, range(20))) == [200] * 4 + [410] * 16
-assert db.execute("SELECT count(*) FROM orders").fetchone() == (5,)
+guide.Base.metadata.create_all(guide.engine)
+with guide.Session(guide.engine) as session, session.begin():
+    session.add_all([guide.User(id=1), guide.Item(sku="tea", stock=5), guide.Item(sku="cup", stock=5)])
+with TestClient(guide.app) as http:
+    for path in ("/buy/tea", "/flash-sale/cup"):
+        assert sorted(in_parallel(order, [path] * 60)) == [200] * 5 + [410] * 55
 
 guide.Product = Product
 with connection.schema_editor() as editor:

@@ -8,7 +8,7 @@ from django.core.asgi import get_asgi_application
 from django.core.wsgi import get_wsgi_application
 from django.http import HttpResponse, StreamingHttpResponse
 from django.urls import path
-from fastapi import Depends, FastAPI, Response
+from fastapi import FastAPI, Response
 from fastapi.responses import StreamingResponse
 
 import pawl.asgi
@@ -23,7 +23,6 @@ logging.basicConfig()
 locks = pawl.Client(os.environ["STORE_URL"], wait=60, lease=180)
 others = pawl.Client(os.environ["STORE_URL"])
 django_wsgi, django_asgi, fastapi = get_wsgi_application(), get_asgi_application(), FastAPI()
-fastapi.add_middleware(pawl.asgi.ErrorMiddleware)
 
 
 def chunks(moment):
@@ -55,6 +54,12 @@ urlpatterns = [path("<moment>", view)]
 
 
 @fastapi.post("/{moment}")
-@locks.lock("k")
 def endpoint(moment: str):
     return work(moment, Response, StreamingResponse)
+
+
+@pawl.asgi.ErrorMiddleware
+async def locked_fastapi(scope, receive, send):
+    """Holds the lock during the response, as an async dependency does in most FastAPI versions."""
+    async with locks.lock("k", cancel_on_loss=False):
+        await fastapi(scope, receive, send)
