@@ -23,6 +23,7 @@ class Tree:
 
     def __init__(self, number):
         self.path = SOURCE / "build-mutants" / str(number)
+        self.passing = set()  # the killing tests that have passed without a mutant
         self.path.mkdir(parents=True, exist_ok=True)
         self.check(
             "rsync",
@@ -46,6 +47,7 @@ class Tree:
 
     def run(self, *command):
         env = dict(os.environ, PAWL_SOURCE=str(self.path), PAWL_BUILD=str(self.path / "build"))
+        env["RunAnalyzers"] = "false"  # for MSBuild: they take half of the time of a C# build
         return subprocess.run(
             command,
             cwd=self.path,
@@ -93,8 +95,10 @@ class Tree:
                 suite = "tests/" + mutant.fields["seen by"]
                 found = self.first_failure(suite, "-n4", "--dist=loadgroup")
                 killer = found and self.first_failure(found)  # rules out a flaky failure
-        if killer and self.first_failure(killer):
-            raise RuntimeError(f"{killer} also fails without the mutant")
+        if killer and killer not in self.passing:
+            if self.first_failure(killer):
+                raise RuntimeError(f"{killer} also fails without the mutant")
+            self.passing.add(killer)
         return killer
 
 
