@@ -62,6 +62,7 @@ nav:
       - docs/faults.md
       - docs/urls.md
       - docs/bindings/dotnet-reference.md
+      - docs/bindings/dotnet-abp.md
       - .NET API: [api/dotnet/*]
       - Python reference | Python 参考: docs/bindings/python-reference.md
       - docs/fencing-reference.md

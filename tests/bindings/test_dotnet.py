@@ -80,13 +80,14 @@ def test_transaction_checks_a_lock_in_postgresql():
 
 
 @pytest.mark.slow
-def test_lock_covers_the_transaction_whichever_layer_commits(redis):
+@pytest.mark.parametrize("table", ["Transactions", "ApplicationShapes"])
+def test_lock_covers_the_transaction_whichever_layer_commits(redis, table):
     with stores.create("postgres") as postgres:
         xunit(
             "-explicit",
             "only",
             "-class",
-            "Transactions",
+            table,
             PAWL_URL=redis.url,
             DATABASE=npgsql_string(postgres, "orders"),
         )

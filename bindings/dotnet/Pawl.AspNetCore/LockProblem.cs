@@ -46,12 +46,15 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
     int? IStatusCodeActionResult.StatusCode => Status;
 
     /// <summary>Gets the reply for an exception.</summary>
-    /// <returns>Null if the exception is not pawl's, or is a <see cref="LockUsageException"/> of the application.</returns>
+    /// <returns>
+    /// Null if the exception is not pawl's, or shows a bug in the application: a <see cref="LockUsageException"/>, or a
+    /// timeout behind the caller's own request.
+    /// </returns>
     public static LockProblem? From(Exception? exception) => exception switch
     {
         InvalidLockNameException error =>
             new(error, 400, LockProblemTypes.InvalidName, "The request does not name a valid resource.", error.Message),
-        LockBusyException error =>
+        LockBusyException { IsHeldByCaller: false } error =>
             new(error, 409, LockProblemTypes.Busy, "The resource is busy.", "Another request is working on it. Try again later.")
             {
                 RetryAfter = error.MinHold ?? BusyRetryAfter,
@@ -83,7 +86,7 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
             (locks ?? throw error).LateFailure ??= error;
             return Task.CompletedTask;
         }
-        if (Status == StatusCodes.Status503ServiceUnavailable || error is LockBusyException { IsHeldByCaller: true })
+        if (Status == StatusCodes.Status503ServiceUnavailable || error is LockBusyException { IsOverThreadLimit: true })
             services.GetService<FailureLog>()?.Write(Status, error);
         if (!isRefusal) // the failed work may have set a cookie or a location
             response.Clear();

@@ -26,6 +26,7 @@ internal sealed class JobServices
     /// <summary>Null if the application has registered its own provider without <c>AddPawl</c>.</summary>
     public ILockAdmin? Admin { get; }
 
-    private T? Find<T>(IServiceProvider services) =>
+    /// <summary>Resolves one of pawl's services for the job's provider.</summary>
+    public T? Find<T>(IServiceProvider services) =>
         providerKey is null ? services.GetService<T>() : services.GetKeyedService<T>(providerKey);
 }

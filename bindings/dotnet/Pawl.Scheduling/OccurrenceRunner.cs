@@ -141,6 +141,7 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         try
         {
             await using var scope = services.Root.CreateAsyncScope();
+            services.Find<IScopedLocks>(scope.ServiceProvider)?.BindToScope();
             var job = (IScheduledJob)scope.ServiceProvider.GetRequiredService(schedule.JobType);
             await job.RunAsync(new(occurrence.Due, handle), stop.Token);
         }

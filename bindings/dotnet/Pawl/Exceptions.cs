@@ -17,8 +17,27 @@ public sealed class LockBusyException(string message, Exception? innerException 
     /// <summary>The minimum hold time of the request that was refused, if it has one.</summary>
     internal TimeSpan? MinHold { get; set; }
 
-    /// <summary>The caller waited for its own request or job. That is a mistake in the application, so it is logged.</summary>
-    internal bool IsHeldByCaller { get; init; }
+    /// <summary>The caller waited for its own request or job. A client's retry would fail again, so the reply is not 409.</summary>
+    internal bool IsHeldByCaller { get; private init; }
+
+    /// <summary><c>RunAndHold</c> could not wait. The reply is an ordinary 409, so the reason must be logged.</summary>
+    internal bool IsOverThreadLimit { get; init; }
+
+    internal static LockBusyException For(LockRequest request, string? detail = null) =>
+        new(detail is null ? $"Lock '{request}' is busy." : $"Lock '{request}' is busy: {detail}.")
+        {
+            LockName = request.ToString(),
+            MinHold = request.MinHold > TimeSpan.Zero ? request.MinHold : null,
+        };
+
+    internal static LockBusyException BehindCaller(LockRequest request) =>
+        new($"Lock '{request}' is busy: its own request or job holds it. Another scope gets the lock only after the holder's"
+            + " scope has ended, so do this work in that scope, or do not await it. Parallel tasks enter one at a time. A call"
+            + " does not re-enter with a timeout of zero, after an async helper has returned the handle, or after a yield return.")
+        {
+            LockName = request.ToString(),
+            IsHeldByCaller = true,
+        };
 }
 
 /// <summary>The work must stop: the lock is no longer held, or its maximum hold time is reached.</summary>

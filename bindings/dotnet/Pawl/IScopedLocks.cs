@@ -3,20 +3,29 @@ namespace Pawl;
 /// <summary>Acquires locks that last until the surrounding scope ends, and thus cover its commit. Thread-safe.</summary>
 /// <remarks>
 /// <c>AddPawl</c> registers it as a scoped service. With Pawl.AspNetCore, the scope of a request is its pipeline, and a
-/// loss fails the request as it does with <c>[Lock]</c>. Elsewhere it is the dependency-injection scope of the message
-/// or job, and the code that commits must call <see cref="ThrowIfLost"/> first.
+/// loss fails the request as it does with <c>[Lock]</c>. The run of a scheduled job is a scope too. Any other
+/// dependency-injection scope needs <see cref="BindToScope"/>. Outside a request, call <see cref="ThrowIfLost"/> before the commit.
 /// </remarks>
 public interface IScopedLocks
 {
     /// <summary>Canceled when any lock of the scope is lost, also one that is acquired later.</summary>
-    /// <exception cref="InvalidOperationException">There is no scope, or it has ended.</exception>
+    /// <exception cref="ObjectDisposedException">The scope has ended.</exception>
     CancellationToken LostToken { get; }
+
+    /// <summary>Declares that this dependency-injection scope serves one job or message, and ends after its commit.</summary>
+    /// <remarks>
+    /// Call it in the code that creates the scope or commits its work. Never call it in a shared service, which cannot know
+    /// its scope: a lock that ends before the commit lets the next holder read old data. The call applies to all providers.
+    /// It changes nothing in a request's own services, in a scheduled job, or when it is repeated.
+    /// </remarks>
+    /// <exception cref="InvalidOperationException">This service was resolved outside a scope.</exception>
+    void BindToScope();
 
     /// <summary>Acquires a lock, runs the work, and holds the lock until the scope ends, even if the work fails.</summary>
     /// <remarks>
     /// A name that the scope already holds is not acquired again, and keeps its first options. Parallel calls in one
     /// scope run their work one at a time if they share a lock. Nested calls do not wait. Any other scope waits until
-    /// this one has ended. In a request, the lock also lasts until the request ends, unless it sets <c>Reentrant = false</c>.
+    /// this one has ended.
     /// </remarks>
     /// <param name="request">
     /// A lock name, or a <see cref="LockRequest"/> with options or several names. Duplicates count once.
@@ -32,7 +41,7 @@ public interface IScopedLocks
     /// <exception cref="LockBusyException">Another owner or task held the lock for the whole timeout.</exception>
     /// <exception cref="LockStoreException">The store failed until the timeout.</exception>
     /// <exception cref="LockUsageException">The request is invalid.</exception>
-    /// <exception cref="InvalidOperationException">There is no scope, or it has ended.</exception>
+    /// <exception cref="InvalidOperationException">The scope needs <see cref="BindToScope"/>, or has ended.</exception>
     Task RunAndHoldAsync(LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default);
 
@@ -50,6 +59,10 @@ public interface IScopedLocks
     }
 
     /// <summary>The blocking form of <see cref="RunAndHoldAsync"/>. The work runs on the caller's thread.</summary>
+    /// <remarks>
+    /// Each waiting pool thread raises the pool's minimum by one, so that the holder finds a thread for its commit. With
+    /// 100 such waiters in the process, a further call fails with <see cref="LockBusyException"/> instead of waiting.
+    /// </remarks>
     /// <inheritdoc cref="RunAndHoldAsync"/>
     void RunAndHold(LockRequest request, Action<CancellationToken> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default);
@@ -71,12 +84,12 @@ public interface IScopedLocks
     }
 
     /// <summary>Gets a held lock, with the fencing token of that name. Do not dispose it.</summary>
-    /// <exception cref="InvalidOperationException">The scope does not hold the name, or there is no scope.</exception>
+    /// <exception cref="InvalidOperationException">The scope does not hold the name.</exception>
     ILockHandle GetLock(string name);
 
     /// <summary>Checks all locks of the scope, if it has any. Does not contact the store.</summary>
     /// <exception cref="LockLostException">Do not commit.</exception>
     /// <exception cref="LockStoreException">A clock jumped, and the store has not yet confirmed a lock.</exception>
-    /// <exception cref="InvalidOperationException">There is no scope, or it has ended.</exception>
+    /// <exception cref="ObjectDisposedException">The scope has ended.</exception>
     void ThrowIfLost();
 }

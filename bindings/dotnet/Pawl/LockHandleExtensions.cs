@@ -17,7 +17,7 @@ public static class LockHandleExtensions
     /// <exception cref="LockLostException">The work must stop. Roll back.</exception>
     /// <exception cref="LockUsageException">There is no open transaction, or its database is not the lock's store.</exception>
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
-    /// <exception cref="ArgumentException">The handle is a mock or a wrapper.</exception>
+    /// <exception cref="ArgumentException">The handle is a mock.</exception>
     public static async Task AssertHeldAsync(
         this ILockHandle handle, DbTransaction transaction, CancellationToken cancellationToken = default) =>
         await Unwrap(handle).AssertHeldAsync(transaction, blocking: false, cancellationToken).ConfigureAwait(false);

@@ -12,6 +12,9 @@ public sealed record LockOwner
 
     internal LockOwner(string text) => this.text = text;
 
+    /// <summary>The handle that returned this object, if any. It does not count for equality.</summary>
+    internal LockHandle? Handle { get; init; }
+
     /// <summary>Creates a unique owner. It does not load the native library.</summary>
     /// <param name="label">For operators: up to 96 UTF-8 bytes without control characters.</param>
     /// <exception cref="ArgumentException">The label is invalid.</exception>
@@ -37,6 +40,12 @@ public sealed record LockOwner
         Native.pawl_owner_free(owner);
         return copy;
     }
+
+    /// <summary>Owners are equal if they have the same text.</summary>
+    public bool Equals(LockOwner? other) => text == other?.text;
+
+    /// <inheritdoc/>
+    public override int GetHashCode() => text.GetHashCode();
 
     /// <summary>Returns 32 hex digits, then ':' and the label if there is one.</summary>
     public override string ToString() => text;

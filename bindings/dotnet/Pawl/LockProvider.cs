@@ -98,7 +98,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         ObjectDisposedException.ThrowIf(IsDisposed, this);
         request.Validate();
         timeout = DurationRange.Wait.Check(timeout, nameof(timeout));
-        return new(AcquireCoreAsync(request, timeout, throwIfBusy, blocking, cancellationToken), joinsFlow: true);
+        return AcquireCoreAsync(request, timeout, throwIfBusy, blocking, cancellationToken);
     }
 
     // If blocking, this method never yields. The dispatch thread wakes it directly, without the thread pool.
@@ -124,7 +124,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
                 var call = handle.Start(entry.Owner, entry.Timeout);
                 using var _ = cancellationToken.UnsafeRegister(static handle => ((LockHandle)handle!).Cancel(), handle);
                 if (blocking)
-                    BlockingWait.Wait(call, Timeout.InfiniteTimeSpan);
+                    call.Wait(CancellationToken.None);
                 result = await call.ConfigureAwait(false);
                 granted = handle.Accept(result, entry.Parent?.Handle, cancellationToken);
             }
@@ -143,7 +143,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
 
         Telemetry.EndWait(wait, granted ? "acquired" : "busy");
         if (!granted)
-            return throwIfBusy ? throw CreateBusyException(request, result.Detail, caller) : null;
+            return throwIfBusy ? throw CreateBusyException(request, entry, result.Detail, caller) : null;
         handle.BeginHold(joinsFlow, entry.Parent);
         if (entry.Parent is null)
             caller?.SetCustomProperty(LastTurnProperty, handle.Turn);
@@ -165,7 +165,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         {
             turn.RefuseUpgrade(request);
             if (request.NameArray.Length > 1 && turn.Handle?.OwnerUnlessDisposed is { } lender
-                && Turn.IsHeldByAnotherOwner(this, request, lender))
+                && Turn.OfFlow().Any(other => other.Excludes(this, request, lender)))
             {
                 throw new LockUsageException($"Lock '{request}' would wait for itself: the caller holds its names with "
                     + "different owners. Acquire them together from the start, or give all of them the same Owner.")
@@ -193,19 +193,13 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         return new(Parent: null, Owner: null, timeout);
     }
 
-    private LockBusyException CreateBusyException(LockRequest request, string detail, Activity? caller)
+    private LockBusyException CreateBusyException(LockRequest request, Entry entry, string detail, Activity? caller)
     {
-        var hasDetail = detail != "" && detail != Native.Text(Native.pawl_strerror(Native.EBUSY));
-        var message = hasDetail ? $"Lock '{request}' is busy: {detail}." : $"Lock '{request}' is busy.";
-        if (request.Limit is null && Turn.IsHeldByAnotherUnit(this, request))
-            return UnitOfWork.CreateNotLentException(request);
         // A trace id would not identify the caller: all consumers of one request's messages share it.
-        var own = Turn.Find(this, request) ?? caller?.GetCustomProperty(LastTurnProperty) as Turn;
-        if (request is { Reentrant: true, Limit: null } && own?.Overlaps(this, request) == true)
-        {
-            message += " The same request or job holds it. Parallel tasks take turns. A call does not re-enter with a"
-                + " timeout of zero, after an async helper has returned the handle, or after a yield return.";
-        }
-        return new(message) { LockName = request.ToString(), MinHold = request.MinHold > TimeSpan.Zero ? request.MinHold : null };
+        var lastOfRequest = caller?.GetCustomProperty(LastTurnProperty) as Turn;
+        if (entry.TimedOut || Turn.OfCaller().Append(lastOfRequest).Any(turn => turn?.Excludes(this, request, entry.Owner) == true))
+            return LockBusyException.BehindCaller(request);
+        var hasDetail = detail != "" && detail != Native.Text(Native.pawl_strerror(Native.EBUSY));
+        return LockBusyException.For(request, hasDetail ? detail : null);
     }
 }

@@ -88,6 +88,7 @@ public static class LockProviderExtensions
     private static async Task<T> RunAndReleaseAsync<T>(
         ILockHandle handle, Func<ILockHandle, CancellationToken, Task<T>> work, CancellationToken cancellationToken)
     {
+        var unwrapped = LockHandle.Of(handle) ?? handle; // a wrapper no longer leads to its lock after the release
         T result;
         try
         {
@@ -100,14 +101,14 @@ public static class LockProviderExtensions
         }
         catch (Exception error) when (error is not LockLostException && handle.LostToken.IsCancellationRequested)
         {
-            throw LossOf(handle, error);
+            throw LossOf(unwrapped, error);
         }
         // Checked after the release, whose reply can be the first news of a loss.
-        return handle.LostToken.IsCancellationRequested ? throw LossOf(handle, null) : result;
+        return handle.LostToken.IsCancellationRequested ? throw LossOf(unwrapped, null) : result;
     }
 
     internal static LockLostException LossOf(ILockHandle handle, Exception? cause) =>
-        handle is LockHandle own ? own.CreateLostException(cause) : new("The lock was lost.", cause);
+        LockHandle.Of(handle)?.CreateLostException(cause) ?? new("The lock was lost.", cause);
 
     private static Func<ILockHandle, CancellationToken, Task<bool>> ReturningTrue(
         Func<ILockHandle, CancellationToken, Task> work)

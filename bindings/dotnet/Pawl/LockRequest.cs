@@ -1,7 +1,7 @@
 namespace Pawl;
 
 /// <summary>What to acquire. Immutable and reusable. A string converts to it implicitly.</summary>
-public sealed class LockRequest
+public sealed record LockRequest
 {
     /// <summary>Describes one lock, or several that are acquired together or not at all.</summary>
     /// <param name="names">
@@ -45,11 +45,7 @@ public sealed class LockRequest
     /// <summary>False disables the watchdog, so that the lock ends with its lease.</summary>
     public bool Renew { get; init; } = true;
 
-    /// <summary>
-    /// False waits even for the caller's own lock, and makes nested calls and child tasks wait for this one.
-    /// With <see cref="IScopedLocks"/>, false means "this scope only": the lock ends with its dependency-injection
-    /// scope, even inside a request.
-    /// </summary>
+    /// <summary>False waits even for the caller's own lock, and makes nested calls and child tasks wait for this one.</summary>
     public bool Reentrant { get; init; } = true;
 
     /// <summary>Acquires as this owner, which re-enters whatever it already holds.</summary>
@@ -61,15 +57,24 @@ public sealed class LockRequest
     /// </summary>
     public string? Label { get; init; }
 
-    internal string[] NameArray { get; private set; }
+    internal string[] NameArray { get; init; }
 
     /// <summary>Null leaves the timeout to the provider.</summary>
     internal TimeSpan? DefaultTimeout => MinHold > TimeSpan.Zero ? TimeSpan.Zero : null;
 
     internal LockMode Mode => Limit is not null ? LockMode.Semaphore : Shared ? LockMode.Shared : LockMode.Exclusive;
 
+    private object Options => (Shared, Limit, Lease, MaxHold, MinHold, Renew, Reentrant, Owner, Label);
+
     /// <summary>Describes an exclusive lock with the default options.</summary>
     public static implicit operator LockRequest(string name) => new([name]);
+
+    /// <summary>Requests are equal if they have the same names, in any order, and the same options.</summary>
+    public bool Equals(LockRequest? other) =>
+        other is not null && Options.Equals(other.Options) && NameArray.ToHashSet().SetEquals(other.NameArray);
+
+    /// <inheritdoc/>
+    public override int GetHashCode() => HashCode.Combine(Options, NameArray.Min(StringComparer.Ordinal));
 
     /// <summary>Returns the names, separated by commas.</summary>
     public override string ToString() => string.Join(", ", NameArray);
@@ -80,14 +85,6 @@ public sealed class LockRequest
         ArgumentNullException.ThrowIfNull(name);
         if (name.Contains('\0'))
             throw new InvalidLockNameException("A lock name must not contain NUL.");
-    }
-
-    /// <summary>Copies the options for some of the names.</summary>
-    internal LockRequest WithNames(string[] names)
-    {
-        var copy = (LockRequest)MemberwiseClone();
-        copy.NameArray = names;
-        return copy;
     }
 
     /// <summary>Checks the rules that involve two properties.</summary>

@@ -115,8 +115,13 @@ public static class PawlServiceCollectionExtensions
             ? ServiceDescriptor.Scoped(Create)
             : ServiceDescriptor.KeyedScoped(key, (provider, _) => Create(provider)));
 
-        IScopedLocks Create(IServiceProvider provider) => new ScopedLocks(Resolve<ILockProvider>(provider, key),
-            provider.GetRequiredService<ContainerRoot>().FindScope(provider));
+        IScopedLocks Create(IServiceProvider provider)
+        {
+            var locks = Resolve<ILockProvider>(provider, key);
+            var timeout = (locks as LockProvider)?.WaitTimeout // a decorator does not show its timeout
+                ?? provider.GetRequiredService<IOptionsMonitor<PawlOptions>>().Get(key).WaitTimeout ?? LockProvider.DefaultWaitTimeout;
+            return new ScopedLocks(locks, timeout, provider.GetRequiredService<ContainerRoot>().FindScope(provider));
+        }
     }
 
     private static void AddSingleton<T>(IServiceCollection services, string? key, Func<IServiceProvider, T> create)

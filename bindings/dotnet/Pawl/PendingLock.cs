@@ -4,8 +4,8 @@ namespace Pawl;
 
 /// <summary>An acquire in progress. The method that awaits it receives the handle, and can then re-enter the lock.</summary>
 /// <remarks>
-/// A mock returns <c>new PendingLock&lt;ILockHandle&gt;(handle)</c>, or a task, which converts implicitly. A provider
-/// that wraps another must return the inner result unchanged, or its callers do not re-enter.
+/// A mock returns <c>new PendingLock&lt;ILockHandle&gt;(handle)</c>, or a task, which converts implicitly. A decorator
+/// can return the task of an async method. If it also wraps the handle, re-entry needs the inner <see cref="ILockHandle.Owner"/> object.
 /// </remarks>
 /// <typeparam name="THandle"><see cref="ILockHandle"/>, which is nullable for a try.</typeparam>
 public readonly struct PendingLock<THandle> where THandle : class?, ILockHandle?
@@ -14,16 +14,15 @@ public readonly struct PendingLock<THandle> where THandle : class?, ILockHandle?
     // with the runtime async of .NET 11, its GetResult runs in a frame whose changes of an AsyncLocal are discarded.
     // Joining the flow when the acquire starts would let the acquires of one Task.WhenAll re-enter each other.
     private readonly Task<THandle>? task;
-    private readonly bool joinsFlow, ignoresContext;
+    private readonly bool ignoresContext;
 
     /// <summary>Creates a completed acquire, for a mock. For a try, null means busy.</summary>
     public PendingLock(THandle handle) => task = Task.FromResult(handle);
 
-    internal PendingLock(Task<THandle>? task, bool joinsFlow, bool ignoresContext = false) =>
-        (this.task, this.joinsFlow, this.ignoresContext) = (task, joinsFlow, ignoresContext);
+    private PendingLock(Task<THandle>? task, bool ignoresContext) => (this.task, this.ignoresContext) = (task, ignoresContext);
 
     /// <summary>Wraps the task of a mock or of another implementation.</summary>
-    public static implicit operator PendingLock<THandle>(Task<THandle> task) => new(task, joinsFlow: false);
+    public static implicit operator PendingLock<THandle>(Task<THandle> task) => new(task, ignoresContext: false);
 
     /// <summary>Wraps the task of a mock or of another implementation.</summary>
     public static implicit operator PendingLock<THandle>(ValueTask<THandle> task) => task.AsTask();
@@ -32,7 +31,7 @@ public readonly struct PendingLock<THandle> where THandle : class?, ILockHandle?
     public Task<THandle> AsTask() => task ?? Task.FromResult<THandle>(null!);
 
     /// <summary>Chooses whether the awaiting method continues in its synchronization context, as for a task.</summary>
-    public PendingLock<THandle> ConfigureAwait(bool continueOnCapturedContext) => new(task, joinsFlow, !continueOnCapturedContext);
+    public PendingLock<THandle> ConfigureAwait(bool continueOnCapturedContext) => new(task, !continueOnCapturedContext);
 
     /// <summary>Supports <c>await</c>.</summary>
     public PendingLock<THandle>.Awaiter GetAwaiter() => new(this);
@@ -41,13 +40,8 @@ public readonly struct PendingLock<THandle> where THandle : class?, ILockHandle?
     public readonly struct Awaiter : ICriticalNotifyCompletion
     {
         private readonly ConfiguredTaskAwaitable<THandle>.ConfiguredTaskAwaiter inner;
-        private readonly bool joinsFlow;
 
-        internal Awaiter(PendingLock<THandle> pending)
-        {
-            inner = pending.AsTask().ConfigureAwait(!pending.ignoresContext).GetAwaiter();
-            joinsFlow = pending.joinsFlow;
-        }
+        internal Awaiter(PendingLock<THandle> pending) => inner = pending.AsTask().ConfigureAwait(!pending.ignoresContext).GetAwaiter();
 
         /// <summary>Whether the acquire has ended.</summary>
         public bool IsCompleted => inner.IsCompleted;
@@ -62,8 +56,7 @@ public readonly struct PendingLock<THandle> where THandle : class?, ILockHandle?
         public THandle GetResult()
         {
             var handle = inner.GetResult();
-            if (joinsFlow)
-                (handle as LockHandle)?.Turn?.JoinFlow();
+            LockHandle.Of(handle)?.Turn?.JoinFlow();
             return handle;
         }
     }

@@ -32,6 +32,19 @@ public sealed class MockTests
         await Assert.ThrowsAsync<LockLostException>(() => scope.Locks.RunAndHoldAsync("k", _ => fake.Loss.CancelAsync()));
     }
 
+    [Fact]
+    public void RequestsAreEqualByValue()
+    {
+        Assert.Single(new HashSet<LockRequest> { new("a", "b") { Lease = Long }, new("b", "a", "b") { Lease = Long } });
+        LockRequest[] different =
+        [
+            "a", "A", new("a", "b"), new("a") { Shared = true }, new("a") { Limit = 1 }, new("a") { Lease = Long },
+            new("a") { MaxHold = Long }, new("a") { MinHold = Long }, new("a") { Renew = false }, new("a") { Reentrant = false },
+            new("a") { Owner = LockOwner.Create() }, new("a") { Label = "x" },
+        ];
+        Assert.All(different, one => Assert.Single(different, other => other.Equals((object)(one with { }))));
+    }
+
     private sealed class FakeLocks : ILockProvider, ILockHandle
     {
         public CancellationTokenSource Loss { get; } = new();
@@ -40,12 +53,12 @@ public sealed class MockTests
         public CancellationToken LostToken => Loss.Token;
         public bool IsHeld => !Loss.IsCancellationRequested;
         public TimeSpan Remaining => Lease;
-        public LockOwner Owner { get; } = LockOwner.Create();
+        public LockOwner Owner => throw new NotImplementedException(); // as in a strict mock
         public int HoldCount => 1;
         public TimeSpan Lease => Seconds(30);
 
         public ILockHandle? TryAcquire(LockRequest request, TimeSpan timeout, CancellationToken ct) =>
-            request.Names is ["order:busy"] ? null : this;
+            request with { Label = null } == "order:busy" ? null : this;
 
         public ILockHandle Acquire(LockRequest request, TimeSpan? timeout, CancellationToken ct) =>
             TryAcquire(request, default, ct) ?? throw new LockBusyException("busy");

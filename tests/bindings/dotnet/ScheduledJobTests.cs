@@ -171,12 +171,13 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         return request.Names is [StartRecord] && Interlocked.Exchange(ref afterRecordGrant, null) is { } fault ? fault() : Task.CompletedTask;
     }
 
-    private sealed class Job(ScheduledJobTests test) : IScheduledJob
+    private sealed class Job(ScheduledJobTests test, IScopedLocks locks) : IScheduledJob
     {
-        public Task RunAsync(ScheduledRun run, CancellationToken ct)
+        public async Task RunAsync(ScheduledRun run, CancellationToken ct)
         {
+            await locks.HoldAsync("stock"); // a job's scope needs no declaration
             Interlocked.Increment(ref test.runs);
-            return test.work(ct);
+            await test.work(ct);
         }
     }
 }

@@ -161,9 +161,23 @@ public sealed class ScopedLocksTests : IDisposable
     }
 
     [Fact]
+    public async Task OnlyAcquiringNeedsADeclaration()
+    {
+        await using var scope = services.CreateAsyncScope();
+        foreach (var container in new[] { scope.ServiceProvider, services })
+        {
+            var locks = container.GetRequiredService<IScopedLocks>();
+            locks.ThrowIfLost();
+            Assert.False(locks.LostToken.IsCancellationRequested);
+            Assert.Contains("BindToScope", (await Assert.ThrowsAsync<InvalidOperationException>(() => locks.HoldAsync("k"))).Message);
+        }
+        Assert.Throws<InvalidOperationException>(services.GetRequiredService<IScopedLocks>().BindToScope);
+        Assert.Equal("", await HeldAsync());
+    }
+
+    [Fact]
     public async Task MisuseIsAnError()
     {
-        await Assert.ThrowsAsync<InvalidOperationException>(() => services.GetRequiredService<IScopedLocks>().HoldAsync("k"));
         var scope = services.CreateScope();
         var locks = scope.Locks;
         await locks.HoldAsync(new("k") { Shared = true });

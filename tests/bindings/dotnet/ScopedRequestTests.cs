@@ -16,23 +16,28 @@ public sealed class ScopedRequestTests
             .WithLock(new LockAttribute("k") { Scope = LockScope.Action });
     });
 
+    private static int MinThreads()
+    {
+        ThreadPool.GetMinThreads(out var workers, out _);
+        return workers;
+    }
+
     [Theory, MemberData(nameof(Paths))]
-    public async Task TheLockLastsUntilThePipelineEndsHoweverTheServiceWasResolved(string path)
+    public async Task TheLockLastsUntilThePipelineEnds(string path)
     {
         await using var app = await StartAsync();
         IScopedLocks? own = null;
         app.Work.Run = async (http, _) =>
         {
             await (own = http.Locks).HoldAsync(new("order:1", "own"));
-            await app.Host.Services.GetRequiredService<IScopedLocks>().HoldAsync(new("own", "root"));
-            await using var inner = http.RequestServices.CreateAsyncScope();
-            await inner.Locks.HoldAsync("inner");
+            own.BindToScope();
+            await own.HoldAsync(new("own", "second") { Reentrant = false });
         };
         app.Work.Middleware = async (http, next) =>
         {
             await next();
-            Assert.Equal(4, (await app.Locks.ListAsync()).Count);
-            await http.Locks.HoldAsync(new("inner", "order:1", "root"));
+            Assert.Equal(3, (await app.Locks.ListAsync()).Count);
+            await http.Locks.HoldAsync(new("second", "order:1"));
             Assert.True(await app.Locks.CanEnter("own", Long));
         };
         Assert.Equal((200, "done"), await app.PostAsync(path));
@@ -71,8 +76,8 @@ public sealed class ScopedRequestTests
         app.Work.Run = (_, _) => Task.WhenAll(Enumerable.Range(0, 10).Select(async _ =>
         {
             await using var scope = app.Host.Services.CreateAsyncScope();
-            await scope.Locks.HoldAsync(new("k") { Reentrant = false });
-            await scope.Locks.HoldAsync(new("k") { Reentrant = false });
+            await scope.Locks.HoldAsync("k");
+            await scope.Locks.HoldAsync("k");
             await commit.PassAsync();
         }));
         Assert.Equal((200, "done"), await app.PostAsync(path));
@@ -86,7 +91,6 @@ public sealed class ScopedRequestTests
     [InlineData("/action-scope", "endpoint")]
     [InlineData("/mvc/unlocked", "request")]
     [InlineData("/mvc/unlocked", "inner scope")]
-    [InlineData("/mvc/unlocked", "ended scope")]
     public async Task ABackgroundScopeWaitsForTheCommitOfTheHolder(string path, string holder)
     {
         await using var app = await StartAsync();
@@ -104,8 +108,6 @@ public sealed class ScopedRequestTests
             var locks = holder is "endpoint" or "request" ? http.Locks : inner.Locks;
             await (holder == "endpoint" ? StartReading(ct) : locks.RunAndHoldAsync(request, StartReading));
             await locks.HoldAsync(request); // the waiter does not keep the holder out
-            if (holder == "ended scope")
-                await inner.DisposeAsync();
             await Task.Delay(Short);
             committed = true;
         };
@@ -114,18 +116,31 @@ public sealed class ScopedRequestTests
         await app.ReleasedAsync();
     }
 
-    [Theory, MemberData(nameof(Paths))]
-    public async Task AnAwaitedScopeThatTimesOutNamesItsOwnRequestInTheLog(string path)
+    [Fact]
+    public async Task OnlyATimeoutBehindTheOwnRequestIsAServerError()
     {
         await using var app = await StartAsync();
-        app.Work.Run = async (http, _) =>
+        await using var competitor = await app.Locks.AcquireAsync("other");
+        (LockRequest Held, Func<IServiceScope, Task> Acquire, int Status)[] cases =
+        [
+            ("k", inner => inner.Locks.HoldAsync("k", Short), 500),
+            (new("k") { Reentrant = false }, inner => inner.Locks.HoldAsync("k", Short), 500),
+            ("k", _ => app.Locks.AcquireAsync(new("k") { Reentrant = false }, Short).AsTask(), 500),
+            ("k", inner => inner.Locks.HoldAsync("other", Short), 409),
+            ("k", _ => app.Locks.AcquireAsync(new("k", "other"), Short).AsTask(), 409),
+        ];
+        foreach (var (held, acquire, status) in cases)
         {
-            await http.Locks.HoldAsync("order:1");
-            await using var inner = http.RequestServices.CreateAsyncScope();
-            await inner.Locks.HoldAsync("order:1", Short);
-        };
-        Assert.Equal((409, LockProblemTypes.Busy), await app.PostAsync(path));
-        Assert.Contains("its own request", Assert.Single(app.Log.Named("RequestFailed")).Text);
+            app.Work.Run = async (http, _) =>
+            {
+                await http.Locks.HoldAsync(held);
+                await using var inner = http.RequestServices.CreateAsyncScope();
+                await acquire(inner);
+            };
+            var reply = await app.Client.PostAsync("/mvc/unlocked", null);
+            Assert.Equal((status, status == 409), ((int)reply.StatusCode, reply.Headers.RetryAfter is not null));
+        }
+        Assert.Equal(3, app.Log.Entries.Count(entry => entry.Error is LockBusyException busy && busy.Message.Contains("its own request")));
     }
 
     [Fact]
@@ -143,40 +158,55 @@ public sealed class ScopedRequestTests
         Assert.Empty(await app.Locks.ListAsync());
     }
 
-    [Theory, MemberData(nameof(Paths))]
-    public async Task ALockThatIsNotReentrantEndsWithItsOwnScope(string path)
+    [Theory, InlineData(false), InlineData(true)]
+    public async Task ALockEndsWithItsOwnScope(bool reentrant)
     {
         await using var app = await StartAsync();
-        LockRequest row = new("row") { Reentrant = false };
+        LockRequest row = new("row") { Reentrant = reentrant };
         app.Work.Run = async (http, _) =>
         {
             await using (var scope = http.RequestServices.CreateAsyncScope())
             {
                 await scope.Locks.RunAndHoldAsync(row, _ => scope.Locks.HoldAsync(row));
-                Assert.False(await scope.Locks.RunAndHoldAsync(row, _ => app.Locks.CanEnter("row", Short)));
+                Assert.Equal(reentrant, await scope.Locks.RunAndHoldAsync(row, _ => app.Locks.CanEnter("row", Short)));
             }
             Assert.True(await app.Locks.CanEnter("row"));
         };
-        Assert.Equal((200, "done"), await app.PostAsync(path));
+        Assert.Equal((200, "done"), await app.PostAsync("/mvc/unlocked"));
     }
 
     [Fact]
-    public async Task BlockedWaitersLeaveThreadsForTheHoldersCommit()
+    public async Task RunAndHoldAddsAtMostAHundredThreadsAndRefusesFurtherWaiters()
     {
-        const int Buyers = 300;
         await using var app = await StartAsync();
-        var (commit, blocked) = (new Section(), 0);
-        ThreadPool.GetMinThreads(out var before, out _);
+        var (commit, before) = (new Section(), MinThreads());
         app.Work.Run = (http, _) =>
         {
-            Interlocked.Increment(ref blocked);
-            Assert.Same(Thread.CurrentThread, http.Locks.RunAndHold("k", _ => Thread.CurrentThread, Seconds(30)));
-            return commit.PassAsync(until: Eventually(() => blocked == Buyers));
+            Assert.Same(Thread.CurrentThread, http.Locks.RunAndHold($"{http.Request.Query["name"]}", _ => Thread.CurrentThread));
+            return commit.PassAsync();
         };
-        var replies = await Task.WhenAll(Enumerable.Range(0, Buyers).Select(_ => app.PostAsync("/no-body")));
-        Assert.All(replies, reply => Assert.Equal(200, reply.Status));
-        ThreadPool.GetMinThreads(out var after, out _);
-        Assert.Equal((1, before), (commit.Peak, after));
+        var holder = await app.Locks.AcquireAsync("hot");
+        var waiters = Task.WhenAll(Enumerable.Range(0, 100).Select(_ => app.PostAsync("/no-body?name=hot")));
+        await Eventually(() => MinThreads() == before + 100);
+        Assert.Equal((409, LockProblemTypes.Busy), await app.PostAsync("/no-body?name=hot"));
+        Assert.Matches("100 .* RunAndHoldAsync", Assert.Single(app.Log.Named("RequestFailed")).Text);
+        Assert.Equal((200, ""), await app.PostAsync("/no-body?name=free"));
+        await holder.DisposeAsync();
+        Assert.All(await waiters, reply => Assert.Equal(200, reply.Status));
+        Assert.Equal((1, before), (commit.Peak, MinThreads()));
+    }
+
+    [Fact]
+    public async Task ABlockedAcquireLeavesThePoolsSettingsAlone()
+    {
+        using var locks = Connect(NewMemoryUrl());
+        var (holder, before) = (await locks.AcquireAsync(new("k") { Reentrant = false }), MinThreads());
+        var waiter = Task.Run(() => locks.Acquire("k").Dispose());
+        await locks.Queued("k", 1);
+        await Task.Delay(Short);
+        Assert.Equal(before, MinThreads());
+        await holder.DisposeAsync();
+        await waiter;
     }
 
     [Fact]

@@ -53,7 +53,16 @@ static class Support
 
     extension(IServiceScope scope)
     {
-        public IScopedLocks Locks => scope.ServiceProvider.GetRequiredService<IScopedLocks>();
+        /// <summary>Also binds the locks to the scope.</summary>
+        public IScopedLocks Locks
+        {
+            get
+            {
+                var locks = scope.ServiceProvider.GetRequiredService<IScopedLocks>();
+                locks.BindToScope();
+                return locks;
+            }
+        }
     }
 
     extension(HttpContext http)

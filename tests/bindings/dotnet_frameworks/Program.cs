@@ -55,14 +55,18 @@ app.MapGet("/paid", () => "paid");
 
 try
 {
-    app.Services.GetRequiredService<IScopedLocks>().ThrowIfLost();
+    app.Services.GetRequiredService<IScopedLocks>().BindToScope();
 }
 catch (InvalidOperationException error)
 {
     Console.WriteLine(error.Message);
 }
 await using (var job = app.Services.CreateAsyncScope())
-    await job.ServiceProvider.GetRequiredService<IScopedLocks>().RunAndHoldAsync("lock:job", _ => Task.CompletedTask);
+{
+    var locks = job.ServiceProvider.GetRequiredService<IScopedLocks>();
+    locks.BindToScope();
+    await locks.RunAndHoldAsync("lock:job", _ => Task.CompletedTask);
+}
 app.Run();
 
 async Task<IResult> PayAsync(CancellationToken ct)

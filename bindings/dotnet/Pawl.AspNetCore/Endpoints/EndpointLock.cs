@@ -77,7 +77,7 @@ internal sealed class EndpointLock
                 return invoke(stop);
             });
         }
-        catch (PawlException error) when (!started && error is LockBusyException or LockStoreException or InvalidLockNameException)
+        catch (PawlException error) when (!started && error is not LockLostException && LockProblem.From(error) is not null)
         {
             return Refuse(call.HttpContext, error);
         }
@@ -124,10 +124,10 @@ internal sealed class EndpointLock
             locks.IgnoreDisconnect(settings.Scope);
         // A try saves an exception for each busy request. Another provider's default timeout is unknown.
         var handle = provider is LockProvider own
-            ? await own.TryAcquireAsync(initial, GetTimeout(own, request), http.RequestAborted)
-            : await provider.AcquireAsync(initial, timeout, http.RequestAborted);
+            ? await own.TryAcquireAsync(initial, GetTimeout(request) ?? own.WaitTimeout, http.RequestAborted)
+            : await provider.AcquireAsync(initial, GetTimeout(request), http.RequestAborted);
         if (handle is null)
-            return Refuse(http, new LockBusyException($"Lock '{request}' is busy.") { LockName = request.ToString() });
+            return Refuse(http, LockBusyException.For(request));
         if (defersMinHold)
             chain.OnComplete = () => AddMinHoldAsync(provider, request, handle);
         await locks.AddAndRunAsync(new(provider, request, handle), settings.Scope, stop => chain.RunAsync(invoke, stop));
@@ -167,10 +167,8 @@ internal sealed class EndpointLock
     /// A timeout of zero never re-enters. But a request that has the lock already, from middleware or from an earlier
     /// run of the pipeline, is not a duplicate of itself. It gets the shortest timeout that does re-enter.
     /// </summary>
-    private TimeSpan GetTimeout(LockProvider provider, LockRequest request) =>
-        timeout == TimeSpan.Zero && request.Limit is null && Turn.Find(provider, request) is not null
-            ? TimeSpan.FromMilliseconds(1)
-            : timeout ?? provider.WaitTimeout;
+    private TimeSpan? GetTimeout(LockRequest request) =>
+        timeout == TimeSpan.Zero && Turn.OfCaller().Any(turn => turn.HasNameOf(request)) ? Turn.ShortestReentrantTimeout : timeout;
 
     /// <exception cref="InvalidLockNameException">A value is null or empty. All such requests would share one lock.</exception>
     private string[] FormatNames(EndpointFilterInvocationContext call)

@@ -1,7 +1,6 @@
 using System.Net.WebSockets;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
-using Microsoft.AspNetCore.SignalR;
 using Microsoft.Extensions.DependencyInjection;
 
 namespace Pawl.AspNetCore;
@@ -120,7 +119,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     /// <summary>Takes over an endpoint's new lock, and runs the application's filters and the endpoint.</summary>
     public async Task AddAndRunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
     {
-        held.BeginWork(this);
+        held.Turn?.Unit = this;
         if (scope == LockScope.Action)
         {
             await RunAsync(held, scope, invoke);
@@ -235,19 +234,6 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         }
     }
 
-    /// <remarks>
-    /// A WebSocket or a hub's connection is one request, but each of its messages commits by itself. A lock with the
-    /// action scope ends before the request, so an inner scope waits for it in the store.
-    /// </remarks>
-    protected override bool Covers(LockRequest request)
-    {
-        lock (Sync)
-        {
-            return !HasEnded && !IsWebSocket && http.GetEndpoint()?.Metadata.GetMetadata<HubMetadata>() is null
-                && !watches.Any(watch => watch.EndpointScope == LockScope.Action && watch.Names.Intersect(request.NameArray).Any());
-        }
-    }
-
     protected override async Task<KeptLock> AcquireFromStoreAsync(LockWait wait, LockRequest request)
     {
         if (request.MinHold > TimeSpan.Zero)
@@ -331,6 +317,6 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         public Task<WebSocket> AcceptAsync(WebSocketAcceptContext context) => throw new InvalidOperationException(
             $"Lock '{request}' lasts for the whole request, so it would last as long as the WebSocket. Set"
             + " Scope = LockScope.Action, and accept the WebSocket in the endpoint's result. For IScopedLocks, create"
-            + " a scope for each message.");
+            + " a scope for each message, and call BindToScope on it.");
     }
 }

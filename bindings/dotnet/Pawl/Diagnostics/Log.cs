@@ -10,7 +10,7 @@ internal static partial class Log
     public const string SlowWorkAdvice =
         "For longer work, raise MaxHold in the LockRequest or in PawlOptions, or MaxHoldSeconds in [Lock]";
     public const string LongScopeAdvice = "Its scope has not ended, and IScopedLocks holds a lock until then. Create a scope"
-        + " for each job, row or event. Inside a request, also set Reentrant = false";
+        + " for each job, row or event, and call BindToScope on it";
 
     /// <summary>Logs a line of libpawl. Each kind is an event of its own, also one that a later libpawl adds.</summary>
     public static void Library(this ILogger logger, LogLevel level, LogKind kind, string line) =>

@@ -54,7 +54,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         get
         {
             lock (pointer)
-                return disposed ? null : owner ??= new(Native.Text(Native.pawl_lock_owner(pointer)));
+                return disposed ? null : owner ??= new(Native.Text(Native.pawl_lock_owner(pointer))) { Handle = this };
         }
     }
 
@@ -91,8 +91,18 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             ? Log.LongScopeAdvice
             : Log.SlowWorkAdvice;
 
-    /// <summary>Finds the lock behind a public handle. Null for a mock.</summary>
-    public static LockHandle? Of(ILockHandle handle) => (handle is NamedHandle named ? named.Whole : handle) as LockHandle;
+    /// <summary>Finds the lock behind a public handle. A decorator's wrapper leads to it through its owner. Null for a mock.</summary>
+    public static LockHandle? Of(ILockHandle? handle)
+    {
+        try
+        {
+            return (handle is NamedHandle named ? named.Whole : handle) as LockHandle ?? handle?.Owner?.Handle;
+        }
+        catch (Exception) // a strict mock throws its own type of exception for a member that was not set up
+        {
+            return null;
+        }
+    }
 
     public long GetFencingToken(string name) => Native.pawl_lock_name_token(pointer, name) is var token and not 0
         ? token : throw new KeyNotFoundException($"'{name}' is not a name of lock '{request}'.");

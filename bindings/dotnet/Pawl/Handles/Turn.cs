@@ -7,16 +7,17 @@ namespace Pawl;
 /// </remarks>
 internal sealed class Turn
 {
-    private static readonly AsyncLocal<Turn?> Innermost = new();
+    /// <summary>For a try that must re-enter. A timeout of zero never does.</summary>
+    public static readonly TimeSpan ShortestReentrantTimeout = TimeSpan.FromMilliseconds(1);
+
+    private static readonly AsyncLocal<Link?> Innermost = new();
 
     private readonly Turn root; // the first turn of this owner
     private readonly bool shared;
     private readonly Turn? parent; // the turn that this one re-entered
     private volatile LockHandle? handle; // null once it has ended
-    private Turn? outer; // the next in the chain, of any name
     private SemaphoreSlim? gate;
     private volatile UnitOfWork? unit;
-    private int joined;
 
     public Turn(LockHandle handle, Turn? parent)
     {
@@ -49,25 +50,26 @@ internal sealed class Turn
     public bool HasReentry => Volatile.Read(ref gate) is { CurrentCount: 0 }
         && !UnitOfWork.CurrentTurns.Any(turn => turn.handle is not null && turn.IsInside(this));
 
-    /// <summary>Finds the turn of the caller's flow or scope that a request would re-enter.</summary>
-    public static Turn? Find(LockProvider provider, LockRequest request)
+    /// <summary>The turns of the caller's flow that have not ended, innermost first.</summary>
+    public static IEnumerable<Turn> OfFlow()
     {
-        var match = SkipEnded(Innermost.Value);
-        while (match is not null && !match.Admits(provider, request))
-            match = match.outer = SkipEnded(match.outer);
-        var scoped = UnitOfWork.CurrentTurns;
-        for (var i = 0; match is null && i < scoped.Length; i++)
-            match = scoped[i].Admits(provider, request) ? scoped[i] : null;
-        return match?.FindInnermost();
+        for (var link = SkipEnded(Innermost.Value); link is not null; link = link.Outer = SkipEnded(link.Outer))
+            yield return link.Turn;
     }
+
+    /// <summary>The turns of the caller's flow, scope and request, whether or not the caller may re-enter them.</summary>
+    public static IEnumerable<Turn> OfCaller() =>
+        OfFlow().Concat(UnitOfWork.Current?.LocksWithRequest.Select(held => held.Turn).OfType<Turn>() ?? []);
+
+    /// <summary>Finds the turn of the caller's flow or scope that a request would re-enter.</summary>
+    public static Turn? Find(LockProvider provider, LockRequest request) =>
+        OfFlow().Concat(UnitOfWork.CurrentTurns).FirstOrDefault(turn => turn.Admits(provider, request))?.FindInnermost();
 
     /// <summary>Finds the turn of the same owner at whose gate the caller must wait for its turn.</summary>
     public Turn? FindInnermost()
     {
         // Inside a multi-key lock, the flow may have passed the gate already, for another of its names.
-        var innermost = Innermost.Value;
-        while (innermost is not null && !IsUsable(innermost))
-            innermost = innermost.outer;
+        var innermost = OfFlow().FirstOrDefault(IsUsable);
 
         // A turn of the scope keeps the gate of the turn that it re-entered until the scope ends. A caller that went
         // to that gate would wait for its own request.
@@ -81,28 +83,12 @@ internal sealed class Turn
         bool IsUsable(Turn turn) => turn.root == root && turn.handle is not null && turn.IsOpenToCaller;
     }
 
-    /// <summary>Whether a request or job around the caller holds one of a request's names, but does not lend it.</summary>
-    public static bool IsHeldByAnotherUnit(LockProvider provider, LockRequest request)
-    {
-        List<Turn> turns = [.. UnitOfWork.CurrentTurns];
-        for (var turn = Innermost.Value; turn is not null; turn = turn.outer)
-            turns.Add(turn);
-        return turns.Exists(turn => turn.Overlaps(provider, request) && !turn.IsOpenToCaller);
-    }
+    /// <summary>Whether this turn alone keeps the store from granting a request. A null owner is a new one.</summary>
+    public bool Excludes(LockProvider provider, LockRequest request, LockOwner? owner) =>
+        handle?.Provider == provider && HasNameOf(request) && request.Limit is null or 1 && !(IsReadOnly && request.Shared)
+        && handle?.OwnerUnlessDisposed is { } holder && holder != owner;
 
-    /// <summary>Whether the caller's flow holds one of a request's names with an owner that excludes this one.</summary>
-    public static bool IsHeldByAnotherOwner(LockProvider provider, LockRequest request, LockOwner owner)
-    {
-        for (var turn = Innermost.Value; turn is not null; turn = turn.outer)
-        {
-            if (turn.Overlaps(provider, request) && !(turn.IsReadOnly && request.Shared)
-                && turn.handle?.OwnerUnlessDisposed is { } other && other != owner)
-            {
-                return true;
-            }
-        }
-        return false;
-    }
+    public bool HasNameOf(LockRequest request) => handle is { } held && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);
 
     /// <exception cref="LockUsageException">The owner is a reader, and the request is a writer's.</exception>
     public void RefuseUpgrade(LockRequest request)
@@ -126,13 +112,7 @@ internal sealed class Turn
     }
 
     /// <summary>Adds the turn to the caller's flow. An async method's caller does not see this.</summary>
-    public void JoinFlow()
-    {
-        if (Interlocked.Exchange(ref joined, 1) != 0) // an acquire can be awaited twice
-            return;
-        outer = SkipEnded(Innermost.Value);
-        Innermost.Value = this;
-    }
+    public void JoinFlow() => Innermost.Value = new(this) { Outer = SkipEnded(Innermost.Value) };
 
     /// <summary>Stops further re-entries, and lets the parent admit its next one.</summary>
     public void End()
@@ -152,18 +132,22 @@ internal sealed class Turn
         }
     }
 
-    private static Turn? SkipEnded(Turn? turn)
+    private static Link? SkipEnded(Link? link)
     {
-        while (turn is { handle: null })
-            turn = turn.outer;
-        return turn;
+        while (link is { Turn.handle: null })
+            link = link.Outer;
+        return link;
     }
 
     private bool IsInside(Turn other) => parent is not null && (parent == other || parent.IsInside(other));
 
     private bool Admits(LockProvider provider, LockRequest request) =>
-        Overlaps(provider, request) && handle is { Request.Reentrant: true } && IsOpenToCaller;
+        handle is { Request.Reentrant: true } held && held.Provider == provider && HasNameOf(request) && IsOpenToCaller;
 
-    public bool Overlaps(LockProvider provider, LockRequest request) =>
-        handle is { } held && held.Provider == provider && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);
+    /// <summary>A turn's place in one chain. An async decorator of the provider and its caller have separate chains.</summary>
+    private sealed class Link(Turn turn)
+    {
+        public Turn Turn => turn;
+        public Link? Outer { get; set; }
+    }
 }

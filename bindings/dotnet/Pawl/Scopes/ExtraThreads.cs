@@ -1,44 +1,36 @@
 namespace Pawl;
 
-/// <summary>Blocks a waiter without taking a thread away from the thread pool.</summary>
+/// <summary>Replaces the pool threads that are blocked in <c>RunAndHold</c>, by raising the pool's minimum.</summary>
 /// <remarks>
-/// After its work, a holder often needs a pool thread to commit and release. If waiters block all threads, the pool
-/// adds only a few per second, and gives those to further waiters. So each waiter raises the pool's minimum by one.
+/// The holder of a scoped lock needs a pool thread after its work, to commit and release. If waiters block all threads,
+/// the pool adds only a few per second, and gives those to further waiters.
 /// </remarks>
-internal static class BlockingWait
+internal static class ExtraThreads
 {
-    private const int MaxExtraThreads = 1000, UncontendedMs = 1;
+    /// <summary>A process aborts if it cannot create a pool thread, and a container may allow only a few hundred.</summary>
+    public const int Limit = 100;
 
     private static readonly object Sync = new();
-    private static int waiters, applicationMinimum, currentMinimum;
+    private static int count, applicationMinimum, currentMinimum;
 
-    /// <summary>Returns false at the timeout.</summary>
-    public static bool Wait(Task task, TimeSpan timeout, CancellationToken cancellationToken = default)
-    {
-        if (!Thread.CurrentThread.IsThreadPoolThread || task.Wait(UncontendedMs, cancellationToken))
-            return task.Wait(timeout, cancellationToken);
-        CountWaiters(+1);
-        try
-        {
-            return task.Wait(timeout, cancellationToken);
-        }
-        finally
-        {
-            CountWaiters(-1);
-        }
-    }
+    /// <summary>Returns false at the limit. Otherwise, call <see cref="Remove"/> after the wait.</summary>
+    public static bool TryAdd() => TryChange(+1);
 
-    private static void CountWaiters(int change)
+    public static void Remove() => TryChange(-1);
+
+    private static bool TryChange(int change)
     {
         lock (Sync)
         {
+            if (count + change > Limit)
+                return false;
+            count += change;
             ThreadPool.GetMinThreads(out var minimum, out var completionPorts);
             if (minimum != currentMinimum) // the application has set it
                 applicationMinimum = currentMinimum = minimum;
-            waiters += change;
-            var wanted = applicationMinimum + Math.Min(waiters, MaxExtraThreads);
-            if (ThreadPool.SetMinThreads(wanted, completionPorts)) // refused if the runtime's configuration fixes it
-                currentMinimum = wanted;
+            if (ThreadPool.SetMinThreads(applicationMinimum + count, completionPorts)) // refused if the runtime's configuration fixes it
+                currentMinimum = applicationMinimum + count;
+            return true;
         }
     }
 }

@@ -5,24 +5,16 @@ namespace Pawl;
 /// <summary>One call's wait, whose timeout covers both the store and the other tasks of its scope.</summary>
 /// <remarks>If it is blocking, its methods return completed tasks, so that their callers never yield.</remarks>
 internal sealed record LockWait(
-    ILockProvider Provider, LockRequest Request, TimeSpan? Timeout, bool Blocking, CancellationToken CancellationToken)
+    ILockProvider Provider, LockRequest Request, TimeSpan Timeout, bool Blocking, CancellationToken CancellationToken)
 {
     private readonly long start = Stopwatch.GetTimestamp();
 
     /// <summary>It is zero only for a timeout of zero, which has its own rule of re-entry.</summary>
-    public TimeSpan Remaining
-    {
-        get
-        {
-            var total = Timeout ?? (Provider as LockProvider)?.WaitTimeout ?? LockProvider.DefaultWaitTimeout;
-            return total <= TimeSpan.Zero ? total
-                : TimeSpan.FromMilliseconds(Math.Max(1, (total - Stopwatch.GetElapsedTime(start)).TotalMilliseconds));
-        }
-    }
+    public TimeSpan Remaining => Timeout <= TimeSpan.Zero ? Timeout
+        : TimeSpan.FromMilliseconds(Math.Max(1, (Timeout - Stopwatch.GetElapsedTime(start)).TotalMilliseconds));
 
-    public Task<ILockHandle> AcquireAsync(LockRequest request) => Blocking
-        ? Task.FromResult(Provider.Acquire(request, Remaining, CancellationToken))
-        : Provider.AcquireAsync(request, Remaining, CancellationToken).AsTask();
+    public Task<ILockHandle> AcquireAsync(LockRequest request) =>
+        Blocking ? Task.FromResult(Acquire(request)) : Provider.AcquireAsync(request, Remaining, CancellationToken).AsTask();
 
     /// <summary>Returns false at the timeout.</summary>
     public Task<bool> EnterAsync(SemaphoreSlim gate) => Blocking
@@ -33,15 +25,34 @@ internal sealed record LockWait(
     public async Task<bool> UntilAsync(Task signal)
     {
         if (Blocking)
-            return BlockingWait.Wait(signal, Remaining, CancellationToken);
+            return signal.Wait(Remaining, CancellationToken);
         await signal.WaitAsync(Remaining, CancellationToken).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
         CancellationToken.ThrowIfCancellationRequested();
         return signal.IsCompleted;
     }
 
-    public LockBusyException CreateBusyException() =>
-        new($"Lock '{Request}' is busy: another task or inner scope of the same request or job is using it.")
+    private ILockHandle Acquire(LockRequest request)
+    {
+        if (!Thread.CurrentThread.IsThreadPoolThread || Timeout == TimeSpan.Zero)
+            return Provider.Acquire(request, Remaining, CancellationToken);
+        if (!ExtraThreads.TryAdd())
         {
-            LockName = Request.ToString(),
-        };
+            // A crowd on one name must not fail the callers of a free name, so they still get one attempt.
+            return Provider.TryAcquire(request, Turn.ShortestReentrantTimeout, CancellationToken) ?? throw new LockBusyException(
+                $"Lock '{request}' is busy, and RunAndHold has reached its limit of {ExtraThreads.Limit} waiting threads."
+                + " Call RunAndHoldAsync, whose waiters need no thread.")
+            {
+                LockName = request.ToString(),
+                IsOverThreadLimit = true,
+            };
+        }
+        try
+        {
+            return Provider.Acquire(request, Remaining, CancellationToken);
+        }
+        finally
+        {
+            ExtraThreads.Remove();
+        }
+    }
 }

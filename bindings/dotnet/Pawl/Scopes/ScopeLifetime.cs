@@ -7,7 +7,7 @@ internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
 {
     private readonly UnitOfWork? request;
     private readonly UnitOfWork own;
-    private UnitOfWork? unit;
+    private volatile UnitOfWork? bound; // request or own, once it is known when this scope's locks may end
 
     public ScopeLifetime()
     {
@@ -15,8 +15,19 @@ internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
         own = new(request);
     }
 
-    /// <summary>The request's own services end after its reply, but their locks must end with its pipeline.</summary>
-    public UnitOfWork Unit => unit ??= request?.Owns(this) == true ? request : own;
+    /// <summary>It has no locks until the scope is bound.</summary>
+    public UnitOfWork Unit => TryBindToRequest() ? bound! : own;
+
+    /// <summary>A request's own services end after its reply, but their locks must end with its pipeline.</summary>
+    /// <returns>Whether the scope is bound now, to the request or to itself.</returns>
+    public bool TryBindToRequest()
+    {
+        if (bound is null && request?.Owns(this) == true)
+            bound = request;
+        return bound is not null;
+    }
+
+    public void Bind() => bound = Unit;
 
     public void Dispose() => own.EndAsync(blocking: true).GetAwaiter().GetResult();
 
@@ -45,6 +56,9 @@ internal sealed class ContainerRoot
     {
         // Outside a scope, Castle Windsor creates a new instance each time. Other containers return the root's.
         var scope = services.GetRequiredService<ScopeLifetime>();
-        return scope != rootScope && scope == services.GetService<ScopeLifetime>() ? scope : null;
+        if (scope == rootScope || scope != services.GetService<ScopeLifetime>())
+            return null;
+        scope.TryBindToRequest(); // multi-tenant middleware can replace the request's services before the first acquire
+        return scope;
     }
 }

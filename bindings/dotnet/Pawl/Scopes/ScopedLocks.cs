@@ -1,25 +1,23 @@
 namespace Pawl;
 
 /// <summary>The locks of one provider in one dependency-injection scope.</summary>
-internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? services) : IScopedLocks
+/// <remarks>Only acquiring needs a bound scope. Shared code, such as a check in SaveChanges, also runs where there are no locks.</remarks>
+internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeout, ScopeLifetime? lifetime) : IScopedLocks
 {
-    public CancellationToken LostToken => Scope.LostToken;
+    public CancellationToken LostToken => Unit?.LostToken ?? CancellationToken.None;
 
-    private UnitOfWork Scope
-    {
-        get
-        {
-            var scope = services?.Unit ?? (UnitOfWork.CurrentRequest is null ? null : UnitOfWork.Current)
-                ?? throw new InvalidOperationException("IScopedLocks was resolved outside a scope, so its locks would"
-                    + " never be released. Resolve it from IServiceScopeFactory.CreateAsyncScope(), or use ILockProvider.");
-            return scope.HasEnded ? throw UnitOfWork.CreateEndedException() : scope;
-        }
-    }
+    private UnitOfWork? Unit => lifetime?.Unit is { HasEnded: true } ? throw UnitOfWork.CreateEndedException() : lifetime?.Unit;
 
-    public ILockHandle GetLock(string name) => Scope.Find(provider, name)?.HandleFor(name)
+    private ScopeLifetime Lifetime => lifetime ?? throw new InvalidOperationException(
+        "IScopedLocks was resolved outside a scope, as in a singleton, so pawl cannot know when its locks may end. Resolve it from"
+        + " HttpContext.RequestServices, or from a new scope on which you call BindToScope(). Or commit inside ILockProvider.RunAsync.");
+
+    public void BindToScope() => Lifetime.Bind();
+
+    public ILockHandle GetLock(string name) => Unit?.Find(provider, name)?.HandleFor(name)
         ?? throw new InvalidOperationException($"The scope does not hold lock '{name}'. Call RunAndHoldAsync first.");
 
-    public void ThrowIfLost() => Scope.ThrowIfLost();
+    public void ThrowIfLost() => Unit?.ThrowIfLost();
 
     public Task RunAndHoldAsync(
         LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout, CancellationToken cancellationToken) =>
@@ -37,6 +35,12 @@ internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? service
         }
     }
 
+    private static InvalidOperationException CreateUnboundException(LockRequest request) => new(
+        $"Lock '{request}' was not acquired: this dependency-injection scope is not that of a request or a scheduled job, so pawl"
+        + " cannot know whether it outlasts the commit. Call IScopedLocks.BindToScope() in the code that creates the scope or commits"
+        + " its work, never in a shared service. The scope must outlast the commit, and serve only one job or message. Call"
+        + " ThrowIfLost() before the commit. If another scope commits, as with ABP's event handlers, use that scope's IScopedLocks.");
+
     // If blocking, this method never yields.
     private async Task RunAsync(
         LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout, bool blocking, CancellationToken cancellationToken)
@@ -45,13 +49,13 @@ internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? service
         ArgumentNullException.ThrowIfNull(work);
         request.Validate();
         timeout = DurationRange.Wait.Check(timeout, nameof(timeout)) ?? request.DefaultTimeout;
-        var wait = new LockWait(provider, request, timeout, blocking, cancellationToken);
-        var scope = Scope;
+        var wait = new LockWait(provider, request, timeout ?? defaultTimeout, blocking, cancellationToken);
+        var scope = Lifetime.TryBindToRequest() ? Lifetime.Unit : throw CreateUnboundException(request);
         scope.Enter();
+        var heldBefore = Array.ConvertAll(request.NameArray, name => scope.Find(provider, name));
         // No ConfigureAwait(false): the work runs in the caller's synchronization context.
-        var locks = await scope.AcquireAsync(wait, request.NameArray) ?? throw UnitOfWork.CreateEndedException();
+        var locks = await scope.AcquireAsync(wait);
         var turns = new Stack<Turn?>();
-        List<KeptLock> firstUses = [];
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(
             [cancellationToken, .. locks.Select(held => held.Handle.LostToken)]);
         try
@@ -60,9 +64,6 @@ internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? service
             {
                 turns.Push(await held.WaitForTurnAsync(wait));
                 turns.Peek()?.JoinFlow();
-                if (!held.HasWork)
-                    firstUses.Add(held);
-                held.BeginWork(scope);
             }
             ThrowIfOneIsLost(cause: null);
             cancellationToken.ThrowIfCancellationRequested();
@@ -76,7 +77,8 @@ internal sealed class ScopedLocks(ILockProvider provider, ScopeLifetime? service
         }
         finally
         {
-            firstUses.ForEach(held => held.EndFirstWork());
+            foreach (var held in locks.Where(held => !heldBefore.Contains(held)))
+                held.EndFirstWork();
             foreach (var turn in turns)
                 turn?.End();
             await KeptLock.ReleaseAllAsync(locks, blocking).ConfigureAwait(false);

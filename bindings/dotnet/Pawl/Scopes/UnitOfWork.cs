@@ -2,15 +2,8 @@ namespace Pawl;
 
 /// <summary>The locks that last until a request or a dependency-injection scope ends. Thread-safe.</summary>
 /// <remarks>
-/// <list type="number">
-/// <item>All code of a unit re-enters its locks, one task at a time.</item>
-/// <item>Once a unit has worked under a lock, no other unit gets that lock until the first has ended.</item>
-/// <item>
-/// The request may commit the work of a scope that was created inside it. So the request acquires that scope's locks,
-/// and lends them for the scope's lifetime. After that, its work counts as the request's.
-/// With <c>Reentrant = false</c>, the scope acquires them itself.
-/// </item>
-/// </list>
+/// All code of a unit re-enters its locks, one task at a time. Any other unit waits until this one has ended, because it
+/// would otherwise read the data from before this unit's commit.
 /// </remarks>
 /// <param name="outer">The request in which this scope was created, if any.</param>
 internal class UnitOfWork(UnitOfWork? outer)
@@ -22,7 +15,6 @@ internal class UnitOfWork(UnitOfWork? outer)
     private volatile bool ended;
     private List<(string[] Names, Task Done)>? acquiring;
     private CancellationTokenSource? lost;
-    private TaskCompletionSource? end;
 
     /// <summary>The unit whose work the caller's flow is running.</summary>
     public static UnitOfWork? Current => Ambient.Value;
@@ -56,20 +48,13 @@ internal class UnitOfWork(UnitOfWork? outer)
 
     protected virtual UnitOfWork? Request => outer;
 
-    private Turn[] Turns => locks.Length == 0 && outer is null ? []
-        : [.. locks.Where(held => held.IsReentrant).Select(held => held.Turn!), .. outer?.Turns ?? []];
+    /// <summary>The locks of this unit, and of the request in which it was created.</summary>
+    public KeptLock[] LocksWithRequest => outer is null ? locks : [.. locks, .. outer.locks];
+
+    private Turn[] Turns => [.. LocksWithRequest.Where(held => held.IsReentrant).Select(held => held.Turn!)];
 
     public static ObjectDisposedException CreateEndedException() => new(nameof(IScopedLocks),
         "Its request or scope has ended. Work that continues in the background needs a scope of its own.");
-
-    public static LockBusyException CreateNotLentException(LockRequest request) =>
-        new($"Lock '{request}' is busy: its own request or job holds it, and may not have committed yet. Another scope gets"
-            + " the lock only after that request or job has ended. Do this work in the holder's scope, or do not await it."
-            + " If each scope commits by itself, set Reentrant = false in all of them.")
-        {
-            LockName = request.ToString(),
-            IsHeldByCaller = true,
-        };
 
     /// <summary>Makes this the scope of the caller's flow.</summary>
     public void Enter() => Ambient.Value = this;
@@ -94,22 +79,22 @@ internal class UnitOfWork(UnitOfWork? outer)
     }
 
     /// <summary>Acquires those of the names that the scope does not hold yet.</summary>
-    /// <remarks><paramref name="granted"/> receives its own reference to a new lock, even if the scope has ended.</remarks>
     /// <returns>
     /// The locks that cover the names, with one reference for the caller. All callers get them oldest first, which
-    /// is also the order in which nested calls acquired them, so that their turns do not deadlock. Null if the scope has ended.
+    /// is also the order in which nested calls acquired them, so that their turns do not deadlock.
     /// </returns>
-    public async Task<KeptLock[]?> AcquireAsync(LockWait wait, string[] names, List<KeptLock>? granted = null)
+    public async Task<KeptLock[]> AcquireAsync(LockWait wait)
     {
+        var names = wait.Request.NameArray;
         while (true)
         {
             var done = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
-            string[] missing, claimed;
+            string[] missing;
             Task? earlier;
             lock (Sync)
             {
                 if (ended)
-                    return null;
+                    throw CreateEndedException();
                 var found = Array.ConvertAll(names, name => FindInSameMode(wait, name));
                 missing = [.. names.Where((_, i) => found[i] is null)];
                 if (missing.Length == 0)
@@ -120,24 +105,22 @@ internal class UnitOfWork(UnitOfWork? outer)
                     return covering;
                 }
                 // In the store, the second of two parallel tasks would wait for the end of its own scope.
-                // A turn in a request's lock covers all of its names, so the task claims all of them.
-                claimed = [.. missing.SelectMany(name => outer?.Find(wait.Provider, name)?.Request.NameArray ?? [name])];
                 acquiring ??= [];
-                earlier = acquiring.Find(other => other.Names.Intersect(claimed).Any()).Done;
+                earlier = acquiring.Find(other => other.Names.Intersect(missing).Any()).Done;
                 if (earlier is null)
-                    acquiring.Add((claimed, done.Task));
+                    acquiring.Add((missing, done.Task));
             }
             try
             {
                 if (earlier is null)
-                    await AcquireMissingAsync(wait, missing, granted).ConfigureAwait(false);
+                    await AcquireMissingAsync(wait, missing).ConfigureAwait(false);
                 else if (!await wait.UntilAsync(earlier).ConfigureAwait(false))
-                    throw wait.CreateBusyException();
+                    throw LockBusyException.For(wait.Request);
             }
             finally
             {
                 lock (Sync)
-                    acquiring.Remove((claimed, done.Task));
+                    acquiring.Remove((missing, done.Task));
                 done.SetResult();
             }
         }
@@ -149,9 +132,7 @@ internal class UnitOfWork(UnitOfWork? outer)
         KeptLock[] held;
         lock (Sync)
             (held, locks, ended) = (locks, [], true);
-        var released = KeptLock.ReleaseAllAsync(held, blocking);
-        end?.TrySetResult();
-        return released;
+        return KeptLock.ReleaseAllAsync(held, blocking);
     }
 
     /// <summary>Takes over the caller's reference. If the scope has ended, that releases the lock.</summary>
@@ -169,9 +150,6 @@ internal class UnitOfWork(UnitOfWork? outer)
         return Task.CompletedTask;
     }
 
-    /// <summary>Whether this lock of an inner scope must also last until this unit ends.</summary>
-    protected virtual bool Covers(LockRequest request) => false;
-
     protected virtual async Task<KeptLock> AcquireFromStoreAsync(LockWait wait, LockRequest request) =>
         new(wait.Provider, request, await wait.AcquireAsync(request).ConfigureAwait(false));
 
@@ -185,64 +163,10 @@ internal class UnitOfWork(UnitOfWork? outer)
             : throw new LockUsageException($"The scope already holds lock '{name}' with another Limit.") { LockName = name };
     }
 
-    private Task WhenEnded()
+    private async Task AcquireMissingAsync(LockWait wait, string[] names)
     {
-        lock (Sync)
-            return ended ? Task.CompletedTask : (end ??= new(TaskCreationOptions.RunContinuationsAsynchronously)).Task;
-    }
-
-    /// <summary>Makes one attempt. The caller repeats it while names are missing.</summary>
-    private async Task AcquireMissingAsync(LockWait wait, string[] names, List<KeptLock>? granted)
-    {
-        var request = wait.Request.WithNames(names);
-        var isWithheld = names.Any(name => outer?.Find(wait.Provider, name)?.CanLendTo(request) == false);
-        // Waiting in the store could keep the other names from the request, which may still need them.
-        // A semaphore may have another permit, and an explicit owner may re-enter.
-        if (isWithheld && request is { Limit: null, Owner: null })
-        {
-            if (!await wait.UntilAsync(outer!.WhenEnded()).ConfigureAwait(false))
-                throw CreateNotLentException(request);
-            return;
-        }
-        if (!isWithheld && request.Reentrant && outer?.Covers(request) == true)
-        {
-            await BorrowAsync(outer, wait, names).ConfigureAwait(false);
-            return;
-        }
-        var held = await AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
-        if (granted is not null)
-        {
-            held.AddReference();
-            granted.Add(held);
-        }
+        var held = await AcquireFromStoreAsync(wait, wait.Request with { NameArray = names }).ConfigureAwait(false);
+        held.Turn?.Unit = this;
         await AddAsync(held, wait.Blocking).ConfigureAwait(false);
-    }
-
-    /// <summary>If the request ends meanwhile, this scope keeps the grant. A minimum hold would refuse a second one.</summary>
-    private async Task BorrowAsync(UnitOfWork request, LockWait wait, string[] names)
-    {
-        List<KeptLock> granted = [], borrowed = [];
-        KeptLock[]? shared = null;
-        try
-        {
-            shared = await request.AcquireAsync(wait, names, granted).ConfigureAwait(false);
-            foreach (var held in shared ?? [.. granted])
-            {
-                if (!held.CanLendTo(wait.Request))
-                    return;
-                borrowed.Add(await held.LendAsync(wait, request).ConfigureAwait(false));
-                if (!held.CanLendTo(wait.Request)) // the request has had its turn first
-                    return;
-            }
-            foreach (var held in borrowed)
-            {
-                held.AddReference();
-                await AddAsync(held, wait.Blocking).ConfigureAwait(false);
-            }
-        }
-        finally
-        {
-            await KeptLock.ReleaseAllAsync([.. borrowed, .. shared ?? [], .. granted], wait.Blocking).ConfigureAwait(false);
-        }
     }
 }
