@@ -68,7 +68,7 @@ enum pawl_class {
     PAWL_CLASS_USAGE,         /* A bug or a wrong setting. Retrying does not help. */
     PAWL_CLASS_RETRYABLE,     /* The request was not executed and can be retried. */
     PAWL_CLASS_UNAVAILABLE,   /* The store is unreachable. The request was not executed. */
-    PAWL_CLASS_DENIED,        /* Wrong credentials or missing permissions. */
+    PAWL_CLASS_DENIED,        /* Wrong credentials, permissions or address. It ends a wait. */
     PAWL_CLASS_INDETERMINATE, /* The request may have been executed. pawl cleans up by itself. */
     PAWL_CLASS_NOT_HELD       /* Nothing failed in the call, but the lock is not held. */
 };
@@ -107,6 +107,7 @@ enum pawl_class {
     X(EPROTOCOL, -55, UNAVAILABLE, "the server sent an invalid reply")                             \
     X(EAUTH, -70, DENIED, "the user name or password is wrong or missing")                         \
     X(ENOPERM, -72, DENIED, "a required command is disabled or not permitted")                     \
+    X(EADDRESS, -73, DENIED, "the address does not fit this server")                               \
     X(EINDETERMINATE, -90, INDETERMINATE, "no reply; the request may have been executed")          \
     X(EPARTIAL, -91, INDETERMINATE, "the request failed and may be partly executed")               \
     X(EBUSY, -100, NOT_HELD, "another owner holds the lock")                                       \

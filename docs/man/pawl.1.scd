@@ -78,7 +78,7 @@ NO_COLOR disables color. LC_ALL, LC_MESSAGES, LANG and LANGUAGE select English o
 - 245 (usage): invalid option, lock name or URL
 - 246 (busy): another owner held the lock until the wait timeout
 - 247 (unreachable): cannot connect to the store
-- 248 (denied): authentication failed or a permission is missing
+- 248 (denied): authentication failed, a permission is missing, or the address does not fit the server
 - 249 (lost): the lock was lost
 - 250 (max-hold): the maximum hold was reached
 - 251 (refused): the store or the system rejected the operation

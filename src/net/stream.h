@@ -15,7 +15,7 @@ struct pawli_stream;
 struct pawli_stream_ops {
     /* Continues connecting. Returns 1 when ready, 0 to wait for @want, or an error. */
     int (*step)(struct pawli_stream *stream);
-    /* Return the byte count, 0 to wait for @want, or PAWL_ECONNECT or PAWL_ETLS with @reason
+    /* Return the byte count, 0 to wait for @want, or an error with @reason
      * set. */
     ptrdiff_t (*read)(struct pawli_stream *stream, void *data, size_t len);
     ptrdiff_t (*write)(struct pawli_stream *stream, const void *data, size_t len);

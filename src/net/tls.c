@@ -200,7 +200,8 @@ static int set_bio(struct pawli_stream *stream, struct tls *tls)
     return 0;
 }
 
-/* Sets the error message. Call directly after the failed operation. */
+/* Sets the error message. Call directly after the failed operation. Returns PAWL_EADDRESS if the
+ * server has proved that the address does not fit it, so that a retry cannot help. */
 static int fail_ssl(struct pawli_stream *stream, int kind)
 {
     struct tls *tls = stream->tls;
@@ -210,7 +211,9 @@ static int fail_ssl(struct pawli_stream *stream, int kind)
         SSL_get_verify_result(tls->ssl) != X509_V_OK) {
         snprintf(stream->reason, sizeof stream->reason, "the server's certificate is refused: %s",
                  X509_verify_cert_error_string(SSL_get_verify_result(tls->ssl)));
-    } else if (kind == SSL_ERROR_SSL) {
+        return PAWL_EADDRESS;
+    }
+    if (kind == SSL_ERROR_SSL) {
         const char *why = openssl_error_text(text);
         bool plain = !tls->ready && (strstr(why, "wrong version number") != NULL ||
                                      strstr(why, "packet length") != NULL);
@@ -219,16 +222,14 @@ static int fail_ssl(struct pawli_stream *stream, int kind)
                  tls->ready ? "TLS: " : "TLS handshake: ", why,
                  plain ? " (if the port does not use TLS, use a non-TLS scheme such as redis://)"
                        : "");
-    } else {
-        snprintf(stream->reason, sizeof stream->reason, "%s",
-                 tls->ready
-                     ? "the server closed the connection"
-                     : "the server closed the connection during the TLS handshake (it may be "
-                       "down behind a proxy; if the port does not use TLS, use a "
-                       "non-TLS scheme such as redis://)");
-        return tls->ready ? PAWL_ECONNECT : PAWL_ETLS;
+        return plain ? PAWL_EADDRESS : PAWL_ETLS;
     }
-    return PAWL_ETLS;
+    snprintf(stream->reason, sizeof stream->reason, "%s",
+             tls->ready ? "the server closed the connection"
+                        : "the server closed the connection during the TLS handshake (it may be "
+                          "down behind a proxy; if the port does not use TLS, use a "
+                          "non-TLS scheme such as redis://)");
+    return tls->ready ? PAWL_ECONNECT : PAWL_ETLS;
 }
 
 /* Maps the return value @n to 0 (wait) or an error. Clears the thread's error queue, which is

@@ -64,7 +64,7 @@ static int try_connect(const char *url, struct pawl_client_options options)
 
 static void expect_refused(const char *url, struct pawl_client_options options, const char *reason)
 {
-    EXPECT(try_connect(url, options), PAWL_ETLS);
+    EXPECT(try_connect(url, options), PAWL_EADDRESS);
     if (strstr(detail, "certificate is refused") == NULL || strstr(detail, reason) == NULL)
         fail_msg("'%s' does not say '%s'", detail, reason);
 }

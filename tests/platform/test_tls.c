@@ -107,10 +107,10 @@ static void invalid_certificates_are_rejected(void **state)
 
         fixture_start(&p, certs[i], NULL);
         opts = trusting(&p);
-        EXPECT_RESULT(try_url(p.server->tcp_url, &opts), PAWL_ETLS);
+        EXPECT_RESULT(try_url(p.server->tcp_url, &opts), PAWL_EADDRESS);
         opts.ca_file = NULL;                 /* the system does not trust the test CA */
         if (getenv("PAWL_SANITIZE") == NULL) /* loading system CAs is too slow there */
-            EXPECT_RESULT(try_url(p.server->tcp_url, &opts), PAWL_ETLS);
+            EXPECT_RESULT(try_url(p.server->tcp_url, &opts), PAWL_EADDRESS);
         opts.flags = PAWL_TLS_INSECURE;
         EXPECT_RESULT(try_url(p.server->tcp_url, &opts), 0);
         fixture_stop(&p);
@@ -175,7 +175,7 @@ static void reason_is_in_the_detail(void **state)
         fixture_start(&p, rows[i].cert, NULL);
         opts = trusting(&p);
         client = open_only(p.server->tcp_url, &opts);
-        EXPECT_RESULT(outcome(client), PAWL_ETLS);
+        EXPECT_RESULT(outcome(client), PAWL_EADDRESS);
         if (strstr(pawl_error_detail(), rows[i].word) == NULL)
             fail_msg("'%s' does not say '%s'", pawl_error_detail(), rows[i].word);
         pawl_client_close(client);
@@ -194,13 +194,13 @@ static void address_must_be_in_the_certificate(void **state)
     opts = trusting(&p);
     snprintf(url, sizeof url, "rediss://127.0.0.1:%d", p.server->port);
     EXPECT_RESULT(try_url(p.server->tcp_url, &opts), 0);
-    EXPECT_RESULT(try_url(url, &opts), PAWL_ETLS);
+    EXPECT_RESULT(try_url(url, &opts), PAWL_EADDRESS);
     opts.server_name = "localhost";
     EXPECT_RESULT(try_url(url, &opts), 0);
     opts.server_name = "localhost."; /* absolute DNS name */
     EXPECT_RESULT(try_url(url, &opts), 0);
     opts.server_name = "elsewhere.example";
-    EXPECT_RESULT(try_url(url, &opts), PAWL_ETLS);
+    EXPECT_RESULT(try_url(url, &opts), PAWL_EADDRESS);
     fixture_stop(&p);
 }
 

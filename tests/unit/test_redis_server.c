@@ -469,15 +469,17 @@ static void certificates_are_verified(void **state)
         const char *server_name;
         bool with_cert;
         const char *error; /* NULL: it connects */
+        int result;
     } cases[] = {
-        { "rediss://localhost", ca, NULL, true, NULL },
-        { "rediss://127.0.0.1", ca, NULL, true, NULL },
-        { "rediss://localhost", NULL, NULL, true, "certificate is refused" },
-        { "rediss://localhost", ca, "other.example", true, "ostname mismatch" },
-        { "rediss://localhost", ca, "10.0.0.1", true, "IP address mismatch" },
-        { "rediss://localhost", ca, ".example", true, "not a usable name" }, /* a wildcard */
-        { "rediss://localhost", ca, NULL, false, "certificate" }, /* by alert, or after a reset */
-        { "rediss://localhost", "/nonexistent/ca", NULL, true, "ca_file=/nonexistent/ca" },
+        { "rediss://localhost", ca, NULL, true, NULL, 0 },
+        { "rediss://127.0.0.1", ca, NULL, true, NULL, 0 },
+        { "rediss://localhost", NULL, NULL, true, "certificate is refused", PAWL_EADDRESS },
+        { "rediss://localhost", ca, "other.example", true, "ostname mismatch", PAWL_EADDRESS },
+        { "rediss://localhost", ca, "10.0.0.1", true, "IP address mismatch", PAWL_EADDRESS },
+        { "rediss://localhost", ca, ".example", true, "not a usable name", PAWL_ETLS },
+        { "rediss://localhost", ca, NULL, false, "certificate", PAWL_ETLS }, /* alert or reset */
+        { "rediss://localhost", "/nonexistent/ca", NULL, true, "ca_file=/nonexistent/ca",
+          PAWL_ETLS },
     };
 
     (void)state;
@@ -487,7 +489,7 @@ static void certificates_are_verified(void **state)
         fx.opts.server_name = cases[i].server_name;
         open_tls(cases[i].url, cases[i].with_cert);
         if (cases[i].error != NULL) {
-            expect_state(PAWL_ETLS, cases[i].error);
+            expect_state(cases[i].result, cases[i].error);
         } else {
             expect_state(0, "");
             assert_int_equal(run(PAWLI_OP_ACQUIRE, ID1), 0);

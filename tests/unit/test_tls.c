@@ -41,7 +41,7 @@ static void a_failed_handshake_leaves_no_error_behind(void **state)
     stream.fd = pair[0];
     assert_int_equal(pawli_tls_start(&stream, &config), 0);
     assert_int_equal(write(pair[1], plain, sizeof plain), sizeof plain);
-    assert_int_equal(pawli_stream_step(&stream), PAWL_ETLS);
+    assert_int_equal(pawli_stream_step(&stream), PAWL_EADDRESS);
     assert_int_equal(ERR_peek_error(), 0);
     pawli_stream_close(&stream, false);
     close(pair[1]);

@@ -733,7 +733,8 @@ static void apply_error(struct contender *c, int error, const char *detail)
  * behind. So there, every error that may have come from the server counts as a possible write. */
 static bool may_have_written(const struct contender *c, int result)
 {
-    if (result == PAWL_ECONNECT || result == PAWL_ERESOLVE || result == PAWL_EAUTH)
+    if (result == PAWL_ECONNECT || result == PAWL_ERESOLVE || result == PAWL_EAUTH ||
+        result == PAWL_EADDRESS)
         return false;
     return result == 0 || pawl_result_class(result) == PAWL_CLASS_INDETERMINATE ||
            !c->store->transport->entries_expire;

@@ -113,7 +113,7 @@ struct pawli_ordered_request {
     int64_t ttl_ms;
 
     /* result: 0, PAWLI_ENTRY_CHANGED or an error. May call the transport and free the request.
-     * PAWL_ECONNECT, PAWL_ERESOLVE and PAWL_EAUTH mean that nothing was written. */
+     * PAWL_ECONNECT, PAWL_ERESOLVE, PAWL_EAUTH and PAWL_EADDRESS mean that nothing was written. */
     void (*done)(struct pawli_ordered_request *request, int result, const char *detail);
     /* For the transport's use. */
     struct pawli_list link;

@@ -13,6 +13,7 @@
 #include "util/printable.h"
 
 #define SQLSTATE_LEN 5
+#define UNKNOWN_DATABASE "3D000"
 
 static void copy_first_line(const char *message, char ret_reason[PAWLI_PG_REASON_SIZE])
 {
@@ -39,6 +40,18 @@ bool pawli_pg_is_server_error(const PGconn *conn)
     return find_sqlstate(PQerrorMessage(conn)) != NULL;
 }
 
+/* Whether a retry cannot help. The errors of libpq and PgBouncer have no code of their own. */
+static bool is_wrong_address(const char *sqlstate, const char *reason)
+{
+    static const char *const texts[] = { "no such database", "server does not support SSL",
+                                         "certificate verify failed", "does not match host name" };
+
+    for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++)
+        if (strstr(reason, texts[i]) != NULL)
+            return true;
+    return sqlstate != NULL && strncmp(sqlstate, UNKNOWN_DATABASE, SQLSTATE_LEN) == 0;
+}
+
 int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASON_SIZE])
 {
     const char *message = PQerrorMessage(conn);
@@ -60,6 +73,8 @@ int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASO
     if (PQconnectionNeedsPassword(conn) || strstr(ret_reason, "authentication failed") != NULL ||
         (sqlstate != NULL && strncmp(sqlstate, "28", 2) == 0))
         return PAWL_EAUTH;
+    if (is_wrong_address(sqlstate, ret_reason))
+        return PAWL_EADDRESS;
     if (sqlstate != NULL)
         return strncmp(sqlstate, "42501", SQLSTATE_LEN) == 0 ? PAWL_ENOPERM : PAWL_ECONNECT;
     if (strstr(ret_reason, "SSL") != NULL || strstr(ret_reason, "certificate") != NULL)

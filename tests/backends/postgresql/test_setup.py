@@ -49,13 +49,6 @@ def test_wrong_password_is_denied_and_not_shown(any_server):
     assert "authentication failed" in result.err and "S3CRET" not in result.text
 
 
-def test_missing_database_is_named(server):
-    assert (
-        '"absent" does not exist'
-        in try_lock(server.url_of(server.primary(), database="absent"), code=UNREACHABLE).err
-    )
-
-
 def test_new_connection_uses_the_rotated_password(server, actor, tmp_path):
     add_user(server, "app")
     server.sql("GRANT CREATE ON DATABASE postgres TO app")

@@ -447,7 +447,7 @@ static int check_first_bytes(struct pawli_conn *conn, const char *data, size_t l
     if (data[0] != '\0' && strchr("+-:$*", data[0]) != NULL)
         return 0;
     if (data[0] == TLS_ALERT && !conn->config->use_tls)
-        return pawli_conn_error(conn, PAWL_EPROTOCOL,
+        return pawli_conn_error(conn, PAWL_EADDRESS,
                                 "the port expects TLS; use rediss:// or ssl=true");
     return pawli_conn_error(conn, PAWL_EPROTOCOL, "this is not a Redis server; it sent %s",
                             pawli_printable(data, len < 24 ? len : 24, text));

@@ -40,6 +40,8 @@ static const struct row rows[] = {
     { "ERR unknown command 'SCRIPT", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
     { "ERR command 'EVAL", PAWL_ENOPERM, PAWLI_ERROR_OTHER },
     { "ERR bad lua script", PAWL_ENOPERM, PAWLI_ERROR_OTHER }, /* Alibaba Cloud's cluster proxy */
+    { "ERR DB index is out of range", PAWL_EADDRESS, PAWLI_ERROR_OTHER },
+    { "ERR SELECT is not allowed", PAWL_EADDRESS, PAWLI_ERROR_OTHER }, /* in a cluster */
     { "WRONGTYPE", PAWL_EWRONGTYPE, PAWLI_ERROR_OTHER },
     /* An error caught inside a script has no prefix on 6.0. */
     { "The user executing the script can't", PAWL_ENOPERM, PAWLI_ERROR_OTHER },

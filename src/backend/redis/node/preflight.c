@@ -23,7 +23,7 @@
 static int this_is_a_sentinel(struct pawli_conn *conn)
 {
     return pawli_conn_error(
-        conn, PAWL_EPROTOCOL,
+        conn, PAWL_EADDRESS,
         "this is a Sentinel; use redis+sentinel://host:port/SERVICE, or add serviceName=SERVICE");
 }
 
