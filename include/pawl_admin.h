@@ -127,8 +127,9 @@ int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspec
 struct pawl_lock_list {
     size_t n_locks;                /* Entries in locks. */
     struct pawl_lock_info **locks; /* Sorted by name, bytewise. */
-    int truncated;                 /* 1 if it stopped at max_keys, or a proxy may hide shards. */
-    size_t n_unreadable;           /* Locks left out because their format version is unknown. */
+    int truncated;       /* 1 if locks may be missing: see max_keys and may_miss_shards. */
+    size_t n_unreadable; /* Locks left out because their format version is unknown. */
+    int may_miss_shards; /* 1 if the shards behind a proxy could not all be scanned. */
 };
 
 /**

@@ -228,7 +228,8 @@ int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, s
     rc = admin_end(&l->admin, flush_batch(l, rc));
     if (rc == 0) {
         sort_and_deduplicate(l->list);
-        l->list->truncated = l->scan.truncated;
+        l->list->truncated = l->scan.truncated || l->scan.may_miss_shards;
+        l->list->may_miss_shards = l->scan.may_miss_shards;
         *ret_list = l->list;
     } else {
         pawl_lock_list_free(l->list);

@@ -33,10 +33,11 @@ struct pawli_admin {
 
 /* The backend only finds names. pawl_list() inspects them, and drops duplicates and non-locks. */
 struct pawli_scan {
-    const char *pattern; /* A glob, without the prefix. */
-    unsigned flags;      /* PAWL_LIST_* */
-    size_t max_keys;     /* SIZE_MAX for no limit. */
-    bool truncated;      /* Set by the backend if it stops at max_keys, or may miss shards. */
+    const char *pattern;  /* A glob, without the prefix. */
+    unsigned flags;       /* PAWL_LIST_* */
+    size_t max_keys;      /* SIZE_MAX for no limit. */
+    bool truncated;       /* Set by the backend if it stops at max_keys. */
+    bool may_miss_shards; /* Set by the backend if it cannot scan each shard behind a proxy. */
     /* Takes a matching name without the prefix. Blocking. An error must end the scan. */
     int (*add)(struct pawli_scan *scan, const char *name, size_t len);
 };

@@ -58,8 +58,11 @@ public enum LockMode
 /// <summary>The result of <see cref="ILockAdmin.ListAsync"/>.</summary>
 public sealed class LockList(IList<LockInfo> locks) : ReadOnlyCollection<LockInfo>(locks)
 {
-    /// <summary>True if the scan stopped at its limit of keys, so that locks may be missing.</summary>
+    /// <summary>True if locks may be missing: the scan stopped at its limit of keys, or <see cref="MayMissShards"/> is true.</summary>
     public bool IsTruncated { get; init; }
+
+    /// <summary>True if the shards behind a proxy could not all be scanned.</summary>
+    public bool MayMissShards { get; init; }
 
     /// <summary>The number of locks that are left out, because a newer version of pawl wrote them.</summary>
     public int UnreadableCount { get; init; }

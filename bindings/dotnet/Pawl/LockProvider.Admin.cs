@@ -74,7 +74,12 @@ public sealed partial class LockProvider : ILockAdmin
         var locks = new LockInfo[list->n_locks];
         for (var i = 0; i < locks.Length; i++)
             locks[i] = Copy((nint)list->locks[i]);
-        var copy = new LockList(locks) { IsTruncated = list->truncated != 0, UnreadableCount = (int)list->n_unreadable };
+        var copy = new LockList(locks)
+        {
+            IsTruncated = list->truncated != 0,
+            MayMissShards = list->may_miss_shards != 0,
+            UnreadableCount = (int)list->n_unreadable,
+        };
         Native.pawl_lock_list_free(list);
         return copy;
     }

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from . import _native as native
 from ._connection import SIGNAL_CHECK_S, Connector
-from ._errors import AccessDenied, LockLost, StoreError, UsageError, check
+from ._errors import AccessDenied, LockLost, StoreError, UsageError, check, logger
 from ._hold import Settings
 from ._lock import Lock
 from ._names import Name, NameFunction, encode_name, to_text
@@ -160,11 +160,19 @@ class Client(native.Unpicklable):
     def list_locks(self, pattern: str = "*") -> list[LockInfo]:
         """Return the held locks whose names match a glob, sorted by name. Raises StoreError.
 
-        The call scans all keys of the store, without blocking it. The result is not atomic.
+        The call scans all keys of the store, without blocking it. The result is not atomic. If
+        locks may be missing from it, the reason is logged as a warning.
         """
         pointer = native.ListPointer()
         self._request((), native.list_locks, encode("pattern", pattern), 0, 0, pointer)
         found = ctypes.cast(pointer, ctypes.POINTER(native.LockList)).contents
+        if found.may_miss_shards:
+            logger.warning("the list may be incomplete: cannot scan each shard behind this proxy")
+        if found.n_unreadable:
+            logger.warning(
+                "the list is incomplete: %d locks have an unknown format; upgrade pawl",
+                found.n_unreadable,
+            )
         return [read_lock_info(info.contents) for info in found.locks[: found.n_locks]]
 
     def diagnose(self, *, production: bool = False) -> Report:

@@ -132,6 +132,7 @@ class LockList(ctypes.Structure):
         ("locks", POINTER(POINTER(LockInfo))),
         ("truncated", c_int),
         ("n_unreadable", c_size_t),
+        ("may_miss_shards", c_int),
     ]
 
 

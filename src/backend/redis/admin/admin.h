@@ -50,6 +50,7 @@ struct pawli_session {
     struct pawli_report *report;
     struct pawli_request request;
     redisReply *reply;
+    struct pawli_key_batch *batch; /* during pawli_session_send_each() */
 };
 
 /* Moves to the first or the next primary. Returns false after the last one. */
@@ -67,6 +68,15 @@ void pawli_session_request(struct pawli_session *session);
  * is its `str`: after a connection error it is a nil reply. */
 const redisReply *pawli_session_send(struct pawli_session *session, const char *const *argv);
 #define PAWLI_SEND(session, ...) pawli_session_send(session, (const char *[]){ __VA_ARGS__, NULL })
+
+/* Receives the reply for keys[@index], on the event loop. The reply is valid during the call. */
+typedef void (*pawli_key_reply_cb)(void *arg, size_t index, const redisReply *reply);
+
+/* Sends "@command KEY" for each key that is not NULL, without waiting for the replies in between.
+ * Returns when all have arrived, or sets the session's error. */
+void pawli_session_send_each(struct pawli_session *session, const char *command,
+                             const char *const *keys, size_t n_keys, pawli_key_reply_cb on_each,
+                             void *arg);
 
 #define PAWLI_SHARDS_MAX 256
 

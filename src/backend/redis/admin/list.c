@@ -1,4 +1,8 @@
-/* Finds candidate lock names with SCAN. KEYS would block the server. */
+/* Finds candidate lock names with SCAN. KEYS would block the server.
+ *
+ * The database may also be a cache with millions of hashes. Inspecting one takes a script, which
+ * reads its values. So hashes are first ruled out by their field names. Plain commands do that,
+ * because a script over many keys does not work on Cluster or behind a proxy. */
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -10,12 +14,24 @@
 
 #include "backend/admin.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/conn/errors.h"
 #include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/operations.h"
 #include "platform/libc.h"
 #include "util/printable.h"
 
 #define PAGE_KEYS 1000
 #define SCAN_REFUSED 1
+#define BATCH_KEYS 128 /* the client's lock requests can wait behind this many commands */
+#define MAX_FIELDS 512 /* HKEYS on a larger hash could block the server */
+
+/* Some keys of a page. Any unexpected reply, such as a redirection, leaves a key to be inspected.
+ */
+struct candidates {
+    bool lists_strings;
+    const char *to_check[BATCH_KEYS]; /* NULL if no further command can rule the key out */
+    bool is_ruled_out[BATCH_KEYS];
+};
 
 static char *build_glob(const char *prefix, const char *pattern)
 {
@@ -49,6 +65,51 @@ static const redisReply *send_scan(struct pawli_session *session, const char *sh
     return pawli_session_send(session, shard_key != NULL ? argv : argv + SCRIPT_WORDS);
 }
 
+static void on_field_count(void *arg, size_t index, const redisReply *reply)
+{
+    struct candidates *candidates = arg;
+
+    if (reply->type == REDIS_REPLY_ERROR && pawli_redis_caught_error(reply->str) == PAWL_EWRONGTYPE)
+        candidates->is_ruled_out[index] = !candidates->lists_strings;
+    if (reply->type != REDIS_REPLY_INTEGER || reply->integer > MAX_FIELDS)
+        candidates->to_check[index] = NULL;
+}
+
+static void on_field_names(void *arg, size_t index, const redisReply *reply)
+{
+    struct candidates *candidates = arg;
+
+    for (size_t i = 0; i < reply->elements; i++)
+        if (reply->element[i]->str == NULL || pawli_redis_is_lock_field(reply->element[i]->str))
+            return;
+    candidates->is_ruled_out[index] = reply->elements > 0;
+}
+
+/* Passes those of up to BATCH_KEYS keys that may be locks to the scan. */
+static int add_candidates(struct pawli_session *session, struct pawli_scan *scan,
+                          redisReply *const *keys, size_t n_keys, size_t prefix_len)
+{
+    struct candidates candidates = { .lists_strings = (scan->flags & PAWL_LIST_AMBIGUOUS) != 0 };
+    int rc;
+
+    for (size_t i = 0; i < n_keys; i++) {
+        /* An operator could take a token counter for a stuck lock, and delete it. */
+        if (keys[i]->len <= prefix_len || pawli_key_is_auxiliary(keys[i]->str))
+            candidates.is_ruled_out[i] = true;
+        else if (strlen(keys[i]->str) == keys[i]->len) /* a command would end the key at a NUL */
+            candidates.to_check[i] = keys[i]->str;
+    }
+    pawli_session_send_each(session, "HLEN", candidates.to_check, n_keys, on_field_count,
+                            &candidates);
+    pawli_session_send_each(session, "HKEYS", candidates.to_check, n_keys, on_field_names,
+                            &candidates);
+    rc = session->error;
+    for (size_t i = 0; rc == 0 && i < n_keys; i++)
+        if (!candidates.is_ruled_out[i])
+            rc = scan->add(scan, keys[i]->str + prefix_len, keys[i]->len - prefix_len);
+    return rc;
+}
+
 /* Returns 0, an error, or SCAN_REFUSED after a reply that has set the session's error. */
 static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
                        const char *shard_key, const char *glob, size_t prefix_len,
@@ -67,8 +128,7 @@ static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
             break;
         }
         reply = send_scan(session, shard_key, cursor, glob, type_option);
-        /* Redis 5 and some proxies have no type filter. The inspection then drops the keys that are
-         * not locks. */
+        /* Redis 5 and some proxies have no type filter. */
         if (type_option != NULL && reply->type == REDIS_REPLY_ERROR) {
             type_option = NULL;
             reply = send_scan(session, shard_key, cursor, glob, NULL);
@@ -81,13 +141,9 @@ static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
             pawli_session_fail(session, reply);
             return SCAN_REFUSED;
         }
-        for (size_t i = 0; rc == 0 && i < keys->elements; i++) {
-            const redisReply *key = keys->element[i];
-
-            /* An operator could take a token counter for a stuck lock, and delete it. */
-            if (key->len > prefix_len && !pawli_key_is_auxiliary(key->str))
-                rc = scan->add(scan, key->str + prefix_len, key->len - prefix_len);
-        }
+        for (size_t i = 0; rc == 0 && i < keys->elements; i += BATCH_KEYS)
+            rc = add_candidates(session, scan, keys->element + i,
+                                MIN(keys->elements - i, BATCH_KEYS), prefix_len);
         (void)snprintf(cursor, sizeof cursor, "%s", pawli_reply_at(reply, 0)->str);
         *n_scanned += PAGE_KEYS;
     } while (rc == 0 && strcmp(cursor, "0") != 0);
@@ -111,7 +167,7 @@ static int scan_proxy(struct pawli_session *session, struct pawli_scan *scan, co
     if (rc == SCAN_REFUSED)
         session->error = 0;
     has_all_shards = rc == 0 && walk.n_found > 0;
-    scan->truncated |= !has_all_shards;
+    scan->may_miss_shards |= !has_all_shards;
     rc = scan_server(session, scan, NULL, glob, prefix_len, &n_by_proxy);
     return rc == SCAN_REFUSED && has_all_shards ? 0 : rc;
 }

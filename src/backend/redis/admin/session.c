@@ -31,6 +31,8 @@
 #include "util/map.h"
 #include "util/printable.h"
 
+#define PRIMARIES_CHANGED "the set of primaries has changed"
+
 static char empty_string[1];
 static const redisReply nil_reply = { .type = REDIS_REPLY_NIL, .str = empty_string };
 
@@ -124,11 +126,64 @@ static void start_request(struct pawli_job *job, struct pawli_store *store)
 
     req->done = on_reply;
     if (topology->generation != session->generation)
-        end_job(session, PAWL_ENOTREADY, "the set of primaries has changed");
+        end_job(session, PAWL_ENOTREADY, PRIMARIES_CHANGED);
     else if (req->op == PAWLI_OP_COMMAND)
         pawli_node_submit(topology->ops->primary(topology, session->n_visited - 1), req);
     else
         pawli_redis_send(session->store, req);
+}
+
+struct pawli_key_batch {
+    pawli_key_reply_cb on_reply;
+    void *arg;
+    int error; /* the first one */
+    char detail[PAWLI_REDIS_DETAIL];
+    size_t n_pending, n_commands;
+    struct key_command {
+        struct pawli_request req;
+        struct pawli_session *session;
+        const char *argv[2];
+        size_t index;
+    } commands[];
+};
+
+static void count_key_reply(struct pawli_session *session)
+{
+    if (--session->batch->n_pending == 0)
+        end_job(session, session->batch->error, session->batch->detail);
+}
+
+static void on_key_reply(struct pawli_request *req)
+{
+    const struct key_command *command = PAWLI_CONTAINER(req, struct key_command, req);
+    struct pawli_key_batch *batch = command->session->batch;
+
+    if (req->reply.code == 0) {
+        batch->on_reply(batch->arg, command->index, req->reply.raw);
+    } else if (batch->error == 0) {
+        batch->error = req->reply.code;
+        (void)snprintf(batch->detail, sizeof batch->detail, "%s",
+                       req->reply.detail != NULL ? req->reply.detail : "");
+    }
+    count_key_reply(command->session);
+}
+
+static void start_key_batch(struct pawli_job *job, struct pawli_store *store)
+{
+    struct pawli_session *session = begin_job(job, store);
+    struct pawli_topology *topology = session->store->topology;
+    struct pawli_key_batch *batch = session->batch;
+
+    if (topology->generation != session->generation) {
+        end_job(session, PAWL_ENOTREADY, PRIMARIES_CHANGED);
+        return;
+    }
+    /* The extra count keeps the job from ending, and the batch from being freed, in this loop. */
+    batch->n_pending = batch->n_commands + 1;
+    for (size_t i = 0; i < batch->n_commands; i++)
+        pawli_node_submit(topology->ops->primary(topology, session->n_visited - 1),
+                          &batch->commands[i].req);
+    count_key_reply(session);
 }
 
 static void on_refreshed(struct pawli_refresh *refresh, int code, const char *detail)
@@ -298,6 +353,38 @@ const redisReply *pawli_session_send(struct pawli_session *session, const char *
     session->reply = NULL;
     pawli_session_request(session);
     return session->error == 0 ? session->reply : &nil_reply;
+}
+
+void pawli_session_send_each(struct pawli_session *session, const char *command,
+                             const char *const *keys, size_t n_keys, pawli_key_reply_cb on_each,
+                             void *arg)
+{
+    struct pawli_key_batch *batch = calloc(1, sizeof *batch + n_keys * sizeof *batch->commands);
+
+    if (batch == NULL) {
+        session->error = PAWL_ENOMEM;
+        return;
+    }
+    batch->on_reply = on_each;
+    batch->arg = arg;
+    for (size_t i = 0; i < n_keys; i++) {
+        struct key_command *next = &batch->commands[batch->n_commands];
+
+        if (keys[i] == NULL)
+            continue;
+        *next =
+            (struct key_command){ .session = session, .argv = { command, keys[i] }, .index = i };
+        next->req = (struct pawli_request){ .op = PAWLI_OP_COMMAND,
+                                            .command = { next->argv, 2 },
+                                            .done = on_key_reply };
+        batch->n_commands++;
+    }
+    session->batch = batch;
+    session->job.start = start_key_batch;
+    if (session->error == 0 && batch->n_commands > 0)
+        session->error = session->admin->run(session->admin, &session->job);
+    session->batch = NULL;
+    free(batch);
 }
 
 void pawli_session_fail(struct pawli_session *session, const redisReply *reply)

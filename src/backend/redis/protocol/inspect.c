@@ -63,6 +63,11 @@ static bool looks_like_an_owner(const char *field)
            isdigit((unsigned char)field[len + 1]);
 }
 
+bool pawli_redis_is_lock_field(const char *field)
+{
+    return field[0] == '@' || looks_like_an_owner(field);
+}
+
 static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int64_t now_ms)
 {
     const redisReply *owner = entry->element[OWNER];

@@ -48,6 +48,8 @@ int pawli_request_decode(struct pawli_request *req, const redisReply *reply, cha
 /* For pawli_request_decode(), with the same results: reads a successful reply of inspect.lua. */
 int pawli_redis_read_info(const redisReply *reply, const struct pawli_key *key,
                           struct pawl_lock_info **ret_info);
+/* Whether this field marks a hash as a lock of pawl, in any format version, or of Redisson. */
+bool pawli_redis_is_lock_field(const char *field);
 /* Takes the replies to a plain release. Returns false if @req must be sent again, as a script. */
 bool pawli_plain_release_decode(struct pawli_request *req, int64_t n_deleted,
                                 const redisReply *n_queues);
