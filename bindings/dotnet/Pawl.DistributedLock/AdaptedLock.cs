@@ -1,9 +1,10 @@
 using Medallion.Threading;
+using Microsoft.Extensions.Logging;
 
 namespace Pawl.DistributedLock;
 
 /// <summary>A lock, a semaphore, or one side of a reader-writer lock.</summary>
-internal sealed class AdaptedLock(ILockProvider locks, string name, LockRequest request)
+internal sealed partial class AdaptedLock(ILockProvider locks, string name, LockRequest request)
     : IDistributedLock, IDistributedSemaphore
 {
     private static readonly TimeSpan LongestFiniteWait = TimeSpan.FromDays(7);
@@ -11,8 +12,18 @@ internal sealed class AdaptedLock(ILockProvider locks, string name, LockRequest 
     public string Name => name;
     public int MaxCount => request.Limit ?? 1;
 
-    public IDistributedSynchronizationHandle? TryAcquire(TimeSpan timeout, CancellationToken cancellationToken) =>
-        Wrap(locks.TryAcquire(request, ToWait(timeout), cancellationToken));
+    public IDistributedSynchronizationHandle? TryAcquire(TimeSpan timeout, CancellationToken cancellationToken)
+    {
+        try
+        {
+            return Wrap(locks.TryAcquire(request, ToWait(timeout), cancellationToken));
+        }
+        catch (LockStoreException error) when (IsRedisOutage(error))
+        {
+            NotAcquiredInOutage(error.Provider!.Logger, name, error.Message);
+            return null;
+        }
+    }
 
     public IDistributedSynchronizationHandle Acquire(TimeSpan? timeout, CancellationToken cancellationToken) =>
         TryAcquire(timeout ?? Timeout.InfiniteTimeSpan, cancellationToken) ?? throw TimedOut();
@@ -34,8 +45,29 @@ internal sealed class AdaptedLock(ILockProvider locks, string name, LockRequest 
         _ => timeout > LongestFiniteWait ? Timeout.InfiniteTimeSpan : timeout,
     };
 
-    private static async ValueTask<IDistributedSynchronizationHandle?> WrapAsync(PendingLock<ILockHandle?> acquire) =>
-        Wrap(await acquire.ConfigureAwait(false));
+    private async ValueTask<IDistributedSynchronizationHandle?> WrapAsync(PendingLock<ILockHandle?> acquire)
+    {
+        try
+        {
+            return Wrap(await acquire.ConfigureAwait(false));
+        }
+        catch (LockStoreException error) when (IsRedisOutage(error))
+        {
+            NotAcquiredInOutage(error.Provider!.Logger, name, error.Message);
+            return null;
+        }
+    }
+
+    /// <summary>
+    /// DistributedLock.Redis returns null in an outage, so its callers have no catch, and an exception would stop their
+    /// host. DistributedLock.Postgres throws. The address is always a URL, even if it was given as a connection string.
+    /// </summary>
+    private static bool IsRedisOutage(LockStoreException error) =>
+        error is { IsOutage: true, Provider.Address: var url }
+        && (url.StartsWith("redis", StringComparison.Ordinal) || url.StartsWith("redlock", StringComparison.Ordinal));
+
+    [LoggerMessage(30, LogLevel.Warning, "Lock {LockName} is reported as not acquired, because Redis is unavailable: {Reason}")]
+    private static partial void NotAcquiredInOutage(ILogger logger, string lockName, string reason);
 
     private async ValueTask<IDistributedSynchronizationHandle> RequireAsync(
         ValueTask<IDistributedSynchronizationHandle?> acquire) =>

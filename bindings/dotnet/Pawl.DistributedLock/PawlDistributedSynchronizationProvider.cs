@@ -8,8 +8,9 @@ namespace Pawl.DistributedLock;
 /// <summary>DistributedLock's locks, reader-writer locks and semaphores, on a pawl store. Thread-safe.</summary>
 /// <remarks>
 /// It follows DistributedLock's rules: locks are not reentrant and have no maximum hold time, an acquire without a
-/// timeout waits forever, a timeout throws <see cref="TimeoutException"/>, and any string is a valid name. A store
-/// failure that lasts for the whole timeout throws <see cref="LockStoreException"/>.
+/// timeout waits forever, a timeout throws <see cref="TimeoutException"/>, and any string is a valid name. If Redis is
+/// unavailable or recovering for the whole timeout, the lock counts as not acquired, and a warning is logged. Denied
+/// access, and the failure of any other store, throw <see cref="LockStoreException"/>.
 /// </remarks>
 /// <param name="locks">The provider to use. It is not disposed.</param>
 public sealed class PawlDistributedSynchronizationProvider(ILockProvider locks)

@@ -77,11 +77,17 @@ public enum LockLossReason
 public class LockStoreException(string message, Exception? innerException = null)
     : PawlException(message, innerException)
 {
+    /// <summary>False if the store has replied with an error that does not pass by itself, such as a lack of memory.</summary>
+    internal bool IsOutage { get; init; }
+
+    /// <summary>The provider whose acquire has failed, even behind a decorator. Null for any other call.</summary>
+    internal LockProvider? Provider { get; set; }
+
     /// <summary>The store is reachable, but grants no locks yet, as in a recovery period.</summary>
     internal bool IsNotReady { get; init; }
 }
 
-/// <summary>The credentials are wrong, or a permission is missing.</summary>
+/// <summary>The credentials are wrong, a permission is missing, or the address has a wrong database or TLS setting.</summary>
 public sealed class LockAccessDeniedException(string message, Exception? innerException = null)
     : LockStoreException(message, innerException);
 

@@ -131,6 +131,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         }
         catch (Exception error)
         {
+            (error as LockStoreException)?.Provider = this;
             var canceled = error is OperationCanceledException;
             Telemetry.EndWait(wait, canceled ? "canceled" : "error", canceled ? null : error);
             throw;

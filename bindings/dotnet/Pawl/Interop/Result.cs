@@ -37,7 +37,12 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
             (Native.ENAME, _) => new InvalidLockNameException(message) { LockName = lockName },
             (_, Native.CLASS_USAGE) => new LockUsageException(message) { LockName = lockName },
             (_, Native.CLASS_DENIED) => new LockAccessDeniedException(message) { LockName = lockName },
-            _ => new LockStoreException(message) { LockName = lockName, IsNotReady = Code == Native.ENOTREADY },
+            _ => new LockStoreException(message)
+            {
+                LockName = lockName,
+                IsOutage = Code is not (Native.ENOSPACE or Native.EVERSION),
+                IsNotReady = Code == Native.ENOTREADY,
+            },
         };
     }
 }
