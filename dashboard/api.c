@@ -20,15 +20,20 @@
 #include "support/log.h"
 
 #define REPORT_TTL_MS 60000
-#define PAUSE_FACTOR 4 /* a scan is followed by a pause this many times as long */
+/* A scan is followed by a pause this many times as long, so it takes under 5 % of a server's time.
+ */
+#define PAUSE_FACTOR 20
 #define PAGE_DEFAULT 100
 #define PAGE_MAX 10000
+
+enum urgency { URGENCY_MIN_HOLD, URGENCY_LEADER, URGENCY_HELD, URGENCY_WAITERS, URGENCY_PROBLEM };
 
 /* A lock, and the holder that represents it in the list. */
 struct row {
     const struct pawl_lock_info *lock;
     const struct pawl_owner_info *holder;
     enum verdict verdict;
+    enum urgency urgency;
 };
 
 struct cache {
@@ -36,6 +41,8 @@ struct cache {
     int64_t ttl_ms;
     pthread_mutex_t mutex; /* guards the members below */
     int64_t loaded_ms, expires_ms, duration_ms;
+    int64_t good_duration_ms; /* of the last scan that succeeded; 0 before the first */
+    int64_t pause_ms;
     int result;
     char detail[512];
     struct pawl_lock_list *list;
@@ -65,18 +72,26 @@ static int64_t now_ms(void)
     return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
-static int urgency(const struct row *row)
+static enum urgency urgency_of(const struct row *row)
 {
-    return row->verdict > VERDICT_FOREIGN ? (int)row->verdict : 0;
+    if (row->verdict > VERDICT_FOREIGN)
+        return URGENCY_PROBLEM;
+    if (is_healthy_leader(row->lock, row->holder))
+        return URGENCY_LEADER;
+    if (row->lock->n_waiters > 0)
+        return URGENCY_WAITERS;
+    return row->verdict == VERDICT_MIN_HOLD ? URGENCY_MIN_HOLD : URGENCY_HELD;
 }
 
-/* Holders with a problem come first, and then the oldest. */
+/* The most urgent locks come first, and among those the oldest. */
 static int compare_rows(const void *a, const void *b)
 {
     const struct row *x = a, *y = b;
 
-    if (urgency(x) != urgency(y))
-        return urgency(y) - urgency(x);
+    if (x->urgency != y->urgency)
+        return (int)y->urgency - (int)x->urgency;
+    if (x->urgency == URGENCY_PROBLEM && x->verdict != y->verdict)
+        return (int)y->verdict - (int)x->verdict;
     if (x->holder->held_ms != y->holder->held_ms)
         return x->holder->held_ms < y->holder->held_ms ? 1 : -1;
     return info_compare_names(&x->lock, &y->lock);
@@ -95,7 +110,8 @@ static int load_locks(struct cache *cache)
         const struct pawl_lock_info *lock = cache->list->locks[i];
         const struct pawl_owner_info *holder = info_worst_holder(lock);
 
-        cache->rows[i] = (struct row){ lock, holder, holder_verdict(lock, holder) };
+        cache->rows[i] = (struct row){ lock, holder, .verdict = holder_verdict(lock, holder) };
+        cache->rows[i].urgency = urgency_of(&cache->rows[i]);
     }
     qsort(cache->rows, cache->list->n_locks, sizeof *cache->rows, compare_rows);
     return 0;
@@ -119,6 +135,16 @@ static void cache_clear(struct cache *cache)
     cache->report = NULL;
 }
 
+/* Uses the shorter of the last two scans. One that met a stall of the store would otherwise freeze
+ * the page for minutes, just when an operator needs it. */
+static void update_pause(struct cache *cache)
+{
+    int64_t previous_ms = cache->good_duration_ms > 0 ? cache->good_duration_ms : INT64_MAX;
+
+    cache->pause_ms = PAUSE_FACTOR * MIN(cache->duration_ms, previous_ms);
+    cache->good_duration_ms = MAX(cache->duration_ms, 1);
+}
+
 /* Errors are cached too, so that viewers do not multiply the load on a failing store. */
 static void cache_refresh(struct cache *cache)
 {
@@ -131,10 +157,10 @@ static void cache_refresh(struct cache *cache)
     cache->loaded_ms = now_ms();
     cache->duration_ms = cache->loaded_ms - start_ms;
     if (cache->result == PAWL_OK) {
-        cache->expires_ms =
-            cache->loaded_ms + MAX(cache->ttl_ms, PAUSE_FACTOR * cache->duration_ms);
+        update_pause(cache);
+        cache->expires_ms = cache->loaded_ms + MAX(cache->ttl_ms, cache->pause_ms);
     } else {
-        cache->expires_ms = cache->loaded_ms + config->interval_ms;
+        cache->expires_ms = cache->loaded_ms + MAX(config->interval_ms, cache->pause_ms);
         (void)snprintf(cache->detail, sizeof cache->detail, "%s", pawl_error_detail());
     }
 }
@@ -217,9 +243,12 @@ static struct totals add_up(const struct pawl_lock_list *list)
 
         t.holders += (json_int_t)lock->n_holders;
         t.waiters += (json_int_t)lock->n_waiters;
+        if (is_healthy_leader(lock, lock->holders[0]))
+            continue;
         for (size_t j = 0; j < lock->holders_len; j++) {
-            /* A minimum hold is not running work. */
-            if (lock->holders[j]->count > 0 && lock->holders[j]->held_ms > t.longest_hold_ms) {
+            if (pawl_holder_state(lock, lock->holders[j]) == PAWL_HOLDER_MIN_HOLD) {
+                t.holders--; /* its work has ended */
+            } else if (lock->holders[j]->held_ms > t.longest_hold_ms) {
                 t.longest_hold_ms = lock->holders[j]->held_ms;
                 t.longest_held = lock;
             }
@@ -299,10 +328,11 @@ static void reply_locks(struct http_request *request, const struct cache *cache)
         matched++;
     }
     json_t *reply =
-        json_pack("{so sI sb sI so sI so}", "store", text_json(redacted_url), "age_ms",
+        json_pack("{so sI sb sb sI so sI so}", "store", text_json(redacted_url), "age_ms",
                   (json_int_t)(now_ms() - cache->loaded_ms), "truncated", cache->list->truncated,
-                  "n_unreadable", (json_int_t)cache->list->n_unreadable, "totals",
-                  totals_json(add_up(cache->list)), "matched", matched, "locks", locks);
+                  "may_miss_shards", cache->list->may_miss_shards, "n_unreadable",
+                  (json_int_t)cache->list->n_unreadable, "totals", totals_json(add_up(cache->list)),
+                  "matched", matched, "locks", locks);
     http_reply_json(request, 200, reply);
 }
 
@@ -336,11 +366,12 @@ static void reply_metrics(struct http_request *request, const struct cache *cach
     if (cache->result == PAWL_OK) {
         struct totals t = add_up(cache->list);
 
-        print_gauge(out, "scan_truncated", cache->list->truncated, "1 if max-keys was reached.");
+        print_gauge(out, "scan_truncated", cache->list->truncated,
+                    "1 if max-keys was reached, or a proxy may hide shards.");
         print_gauge(out, "unreadable_locks", (double)cache->list->n_unreadable,
                     "Locks in an unknown format version.");
         print_gauge(out, "locks", (double)t.locks, "Held locks.");
-        print_gauge(out, "holders", (double)t.holders, "Holders of all locks.");
+        print_gauge(out, "holders", (double)t.holders, "Holders, without minimum holds.");
         print_gauge(out, "waiters", (double)t.waiters,
                     "Waiters in the store's queues. More can wait inside the clients.");
         print_gauge(out, "longest_hold_seconds", (double)t.longest_hold_ms / 1000, "Oldest hold.");

@@ -289,6 +289,9 @@ static void check_cycles(struct search *s)
     } else if (s->longest > 0) {
         report_add(LEVEL_INFO, "chain", _("the holder waits for another lock: %s"), s->description);
         report_fix(_("check the last lock of the chain first"));
+    } else if (s->list->may_miss_shards) {
+        report_add(LEVEL_INFO, "shards",
+                   _("the list may be incomplete: cannot scan each shard behind this proxy"));
     } else if (s->list->truncated) {
         report_add(LEVEL_INFO, "many-keys", _("no deadlock found, but only %d keys were scanned"),
                    MAX_SCANNED_KEYS);
@@ -426,7 +429,7 @@ static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
     report_add(level_of[verdict], verdict_name(verdict), "%s", verdict_text(info, holder));
     if (info->kind != PAWL_KIND_PAWL || verdict == VERDICT_DEAD || verdict == VERDICT_REVOKED ||
         verdict == VERDICT_MIN_HOLD || verdict == VERDICT_IN_TRANSACTION ||
-        verdict == VERDICT_FIXED)
+        verdict == VERDICT_FIXED || (is_healthy_leader(info, holder) && !has_symptom))
         return;
     if (holder->hard_deadline_ms == 0) {
         report_add(LEVEL_WARN, "max-hold", _("no maximum hold time"));
@@ -543,20 +546,28 @@ static const char *const questions[] = {
     N_("Do long-running jobs survive a redeployment?"),
 };
 
+static bool is_about_tls(int rc, const char *detail)
+{
+    bool names_tls = strstr(detail, "certificate") != NULL || strstr(detail, "SSL") != NULL;
+
+    return rc == PAWL_ETLS || (rc == PAWL_EADDRESS && names_tls);
+}
+
 static void report_error(int rc)
 {
+    bool is_tls = is_about_tls(rc, pawl_error_detail());
+
     report_add(LEVEL_FAIL, pawl_result_name(rc), "%s (%s)", result_text(rc), pawl_error_detail());
     if (rc == PAWL_ENOPERM && !acl_may_help(pawl_error_detail()))
         return; /* the detail names what was denied */
     if (rc == PAWL_ENOPERM)
         report_fix("%s", permission_hint());
-    else if (rc == PAWL_ESECRET || pawl_result_class(rc) == PAWL_CLASS_DENIED)
+    else if (rc == PAWL_ESECRET || rc == PAWL_EAUTH)
         report_fix(_("check the credentials in the URL, --username and --password-file"));
-    else if (rc == PAWL_ETLS &&
-             strncmp(format_url(common_options.url), "postgres", strlen("postgres")) == 0)
+    else if (is_tls && strncmp(format_url(common_options.url), "postgres", strlen("postgres")) == 0)
         report_fix(_(
             "check that the server has ssl = on, and the TLS settings in the address: ca_file and server_name, or sslmode and sslrootcert"));
-    else if (rc == PAWL_ETLS)
+    else if (is_tls)
         report_fix(_(
             "check --ca-file and --server-name, and --cert-file and --key-file if the server requires a client certificate"));
     else if (rc == PAWL_ENOTPRIMARY && strstr(pawl_error_detail(), "is a replica") != NULL)

@@ -133,6 +133,14 @@ const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *inf
     return worst;
 }
 
+bool is_healthy_leader(const struct pawl_lock_info *info, const struct pawl_owner_info *holder)
+{
+    const char *label = strchr(holder->owner, ':');
+
+    return label != NULL && strcmp(label + 1, "leader") == 0 && holder->hard_deadline_ms == 0 &&
+           holder_verdict(info, holder) == VERDICT_HEALTHY;
+}
+
 bool info_is_held_by(const struct pawl_lock_info *info, const char *owner)
 {
     for (size_t i = 0; i < info->holders_len; i++)

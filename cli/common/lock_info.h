@@ -32,6 +32,9 @@ enum verdict holder_verdict(const struct pawl_lock_info *info,
                             const struct pawl_owner_info *holder);
 /* The holder with the worst verdict, which represents the lock in one-line summaries. */
 const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *info);
+/* A leader has the label "leader" and no maximum hold time. Its long hold is intended, and its
+ * waiters are standbys. */
+bool is_healthy_leader(const struct pawl_lock_info *info, const struct pawl_owner_info *holder);
 /* Whether a listed holder has this owner and has not released the lock. */
 bool info_is_held_by(const struct pawl_lock_info *info, const char *owner);
 /* The stable name of a verdict in JSON. The catalog translates it. */

@@ -18,8 +18,8 @@
 #define DEFAULT_LEASE_MS 30000
 #define REPORT_AFTER_MS 2000
 #define RECHECK_INTERVAL_MS 200
-#define RETRY_JITTER_MS 1999 /* a prime, so that a coarse clock also gives all remainders */
-#define PROBE_PREFIX_MAX 200 /* leaves room for the longest client prefix and an owner id */
+#define RETRY_JITTER_MS 1999    /* a prime, so that a coarse clock also gives all remainders */
+#define PROBE_PREFIX_MAX 200    /* leaves room for the longest client prefix and an owner id */
 #define NOT_READY_MAX_MS 120000 /* enough for a failover and the default recovery period */
 
 void lock_args_init(struct lock_args *args)

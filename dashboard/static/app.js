@@ -75,8 +75,8 @@ function lockRow(lock) {
   ];
 }
 
-function showList({ totals, locks, matched, truncated, n_unreadable, age_ms }) {
-  patch($("status"), badge("ok", age_ms < 3000 ? t("Live") : t("Updated %s ago", duration(age_ms))));
+function showList({ totals, locks, matched, truncated, may_miss_shards, n_unreadable, age_ms }) {
+  patch($("status"), badge("ok", t("Updated %s ago", duration(age_ms))));
   patch($("totals"), ...Object.entries({
     "Locks": totals.locks, "Holders": totals.holders, "Queued in store": totals.waiters,
     "Longest hold": totals.longest_hold_ms
@@ -94,6 +94,9 @@ function showList({ totals, locks, matched, truncated, n_unreadable, age_ms }) {
   $("previous").disabled = offset === 0;
   $("next").disabled = offset + PAGE_SIZE >= matched;
   $("truncated").hidden = !truncated;
+  $("truncated").textContent = t(may_miss_shards
+    ? "The list may be incomplete: the shards behind the proxy cannot all be scanned."
+    : "The list is incomplete: the scan stopped at its limit of keys.");
   $("unreadable").hidden = !n_unreadable;
 }
 
@@ -133,10 +136,17 @@ function showDoctor({ worst = "skipped", findings = [], message }) {
 function showProblem({ status, message, detail = "" }) {
   patch($("status"), badge("fail", t("Offline")));
   if (status === 401) return patch($("problem"), el("h2", t("The token is wrong")));
+  if (status === 403) return patch($("problem"), el("h2", t("Access is denied")), el("p", t(message)));
   patch($("problem"),
     el("h2", t(status === 503 ? "Cannot read the store" : "Cannot reach the dashboard")),
     el("p", t(message)), el("code", detail),
     el("p", t("Locks may still be held. Retrying automatically.")));
+}
+
+/** Leaves the page. The result never settles, so that no further poll interrupts the navigation. */
+function signIn() {
+  location.replace("api/sign-in");
+  return new Promise(() => {});
 }
 
 /** Returns the reply. Every kind of failure has a `message`. */
@@ -145,9 +155,14 @@ async function get(path, query) {
     const response = await fetch(`api/${path}?${new URLSearchParams(query)}`, {
       headers: sessionStorage.token ? { Authorization: `Bearer ${sessionStorage.token}` } : {},
       signal: AbortSignal.timeout(TIMEOUT_MS),
+      redirect: "manual",
     });
+    // An application with cookies redirects to its sign-in page, which only a navigation can show.
+    if (response.type === "opaqueredirect") return signIn();
     // An application that hosts the page has its own replies, as when a session has expired.
     const reply = await response.json().catch(() => ({}));
+    if ([401, 403].includes(response.status))
+      return { status: response.status, message: reply.message || "This user may not see the locks." };
     return reply.message || reply.locks || reply.findings ? reply
       : { message: t("Unexpected reply (HTTP %s). Reload the page.", response.status) };
   } catch (error) {
@@ -164,7 +179,7 @@ async function refresh() {
     get("locks", { ...query, offset, limit: PAGE_SIZE }), name && get("locks", { name })]);
   if (id !== latestRefresh) return;
   $("store").textContent = list.store ?? "";
-  $("login").hidden = list.status !== 401;
+  $("login").hidden = ![401, 403].includes(list.status);
   $("problem").hidden = !list.message || (list.status === 401 && !sessionStorage.token);
   $("main").hidden = Boolean(list.message);
   if (list.message) return showProblem(list);

@@ -1,7 +1,7 @@
 // The page's own texts. Messages of the library and states of holders are translated by po/zh_CN.po.
 const PAGE_ZH = {
   "Lock dashboard": "分布式锁监控面板", "Access token": "访问令牌", "Sign in": "登录",
-  "Live": "实时", "Updated %s ago": "%s 前更新", "Offline": "离线",
+  "Updated %s ago": "%s 前更新", "Offline": "离线",
   "Locks": "锁", "Holders": "持有者", "Queued in store": "存储中排队",
   "Longest hold": "最长持有", "Longest wait": "最长等待",
   "Search by name, holder or host": "搜索锁名、持有者或主机", "Only with waiters": "仅看有等待者的锁",
@@ -20,11 +20,13 @@ const PAGE_ZH = {
   "Nobody is waiting.": "没有等待者。",
   "The last scan did not find this lock.": "最近一次扫描未发现这把锁。",
   "The list is incomplete: the scan stopped at its limit of keys.": "列表不完整：扫描的键数已达上限。",
+  "The list may be incomplete: the shards behind the proxy cannot all be scanned.": "列表可能不完整：无法扫描代理后面的所有分片。",
   "Locks in an unknown format are not listed: upgrade pawl.": "未列出格式未知的锁：请升级 pawl。",
   "Cannot read the store": "无法读取存储",
   "Cannot reach the dashboard": "无法连接监控面板",
   "Unexpected reply (HTTP %s). Reload the page.": "响应异常（HTTP %s），请刷新页面。",
   "The token is wrong": "令牌错误",
+  "Access is denied": "没有访问权限", "This user may not see the locks.": "该用户无权查看锁。",
   "Locks may still be held. Retrying automatically.": "锁可能仍被持有。正在自动重试。",
 };
 

@@ -46,8 +46,10 @@ the dashboard reads, named with *--config*, may also set the options above.
 
 # JSON API
 
-*GET /api/locks* returns {store, age_ms, truncated, n_unreadable, totals,
-matched, locks}, in the order of the page. n_unreadable counts the locks that
+*GET /api/locks* returns {store, age_ms, truncated, may_miss_shards,
+n_unreadable, totals, matched, locks}, in the order of the page. truncated means
+that locks may be missing, because of *--max-keys* or, with may_miss_shards,
+because of a sharding proxy. n_unreadable counts the locks that
 are left out because their format is unknown. Each lock has name, state, mode,
 limit, n_holders, n_waiters, and its first 100 holders and waiters. Their fields
 follow struct pawl_owner_info in pawl_admin.h. A holder also has state and
@@ -77,16 +79,16 @@ an outage.
 	Success and duration of the last scan.
 
 *pawl_store_scan_truncated*
-	1 if the scan stopped at *--max-keys*.
+	1 if the scan stopped at *--max-keys*, or a proxy may hide shards.
 
 *pawl_store_unreadable_locks*
 	Locks whose format is unknown. They are not in the totals.
 
 *pawl_store_locks*, *pawl_store_holders*, *pawl_store_waiters*
-	Totals.
+	Totals. A minimum hold is not a holder.
 
 *pawl_store_longest_hold_seconds*, *pawl_store_longest_wait_seconds*
-	The oldest hold and wait.
+	The oldest hold and wait, without healthy leaders and their standbys.
 
 # EXIT STATUS
 

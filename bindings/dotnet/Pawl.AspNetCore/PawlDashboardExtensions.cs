@@ -1,4 +1,5 @@
 using Microsoft.AspNetCore.Authorization;
+using Microsoft.AspNetCore.Authorization.Infrastructure;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Routing;
 using Microsoft.Extensions.DependencyInjection;
@@ -13,17 +14,21 @@ public static class PawlDashboardExtensions
 {
     /// <summary>Maps a live, read-only page of the store's locks, with their holders and waiters.</summary>
     /// <remarks>
-    /// Outside the Development environment, every request gets 403 unless you call <c>RequireAuthorization</c> or
-    /// <c>AllowAnonymous</c> on the result or on its group. A fallback policy does not count, because it usually admits
-    /// every customer. All viewers share one scan of the store, at most once a second.
+    /// The page itself has no data, and is open to everybody. It asks for a bearer token, or leads to the application's
+    /// sign-in. Outside the Development environment, the data gets 403 unless you call <c>RequireAuthorization</c> or
+    /// <c>AllowAnonymous</c> on the result, or a parent group requires a specific policy or role. All viewers share one
+    /// scan of the store, at most once a second.
     /// </remarks>
     /// <param name="endpoints">The application, or a group.</param>
     /// <param name="path">The path of the page, such as <c>"/locks"</c>.</param>
     /// <param name="provider">The key that was passed to <c>AddKeyedPawl</c>. Null selects the provider of <c>AddPawl</c>.</param>
+    /// <param name="pattern">Shows only the locks that match this glob, such as <c>"lock:*"</c>, which makes a scan cheaper.</param>
     /// <returns>A builder for all endpoints of the dashboard.</returns>
     /// <exception cref="InvalidOperationException">The provider is not registered.</exception>
-    public static IEndpointConventionBuilder MapPawlDashboard(this IEndpointRouteBuilder endpoints, string path, string? provider = null)
+    public static IEndpointConventionBuilder MapPawlDashboard(
+        this IEndpointRouteBuilder endpoints, string path, string? provider = null, string pattern = "*")
     {
+        ArgumentException.ThrowIfNullOrEmpty(pattern);
         var services = endpoints.ServiceProvider;
         var isRegistered = provider is null
             ? services.GetService<IServiceProviderIsService>()?.IsService(typeof(ILockAdmin))
@@ -32,27 +37,45 @@ public static class PawlDashboardExtensions
             throw new InvalidOperationException($"MapPawlDashboard needs {(provider is null ? "AddPawl" : $"AddKeyedPawl with the key '{provider}'")}.");
         // Created on first use, so that a test host with a mocked ILockProvider needs no store.
         var api = new Lazy<DashboardApi>(() =>
-            new(provider is null ? services.GetRequiredService<ILockAdmin>() : services.GetRequiredKeyedService<ILockAdmin>(provider)));
+            new(provider is null ? services.GetRequiredService<ILockAdmin>() : services.GetRequiredKeyedService<ILockAdmin>(provider), pattern));
         var isDevelopment = services.GetRequiredService<IHostEnvironment>().IsDevelopment();
 
-        var group = endpoints.MapGroup(path).ExcludeFromDescription();
-        Map("", DashboardFiles.SendPageAsync);
-        Map("zh_CN.json", DashboardFiles.SendCatalogAsync);
+        var group = endpoints.MapGroup(path).ExcludeFromDescription().WithMetadata(new OwnMetadataStart());
+        Map("", DashboardFiles.SendPageAsync).AllowAnonymous();
+        Map("zh_CN.json", DashboardFiles.SendCatalogAsync).AllowAnonymous();
         foreach (var name in DashboardFiles.Names)
-            Map(name, http => DashboardFiles.SendAsync(http, name));
+            Map(name, http => DashboardFiles.SendAsync(http, name)).AllowAnonymous();
         Map("api/locks", http => api.Value.SendLocksAsync(http));
         Map("api/doctor", http => api.Value.SendReportAsync(http));
+        Map("api/sign-in", Results.Redirect("../").ExecuteAsync); // the browser returns here from a sign-in page
         return group;
 
-        void Map(string pattern, RequestDelegate send) => group.MapGet(pattern, http =>
+        IEndpointConventionBuilder Map(string route, RequestDelegate send) => group.MapGet(route, http =>
         {
             http.Response.Headers.CacheControl = "no-store";
             http.Response.Headers.XContentTypeOptions = "nosniff";
             http.Response.Headers.ContentSecurityPolicy = "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'";
-            return isDevelopment || http.GetEndpoint()!.Metadata.Any(item => item is IAuthorizeData or IAllowAnonymous)
+            return isDevelopment || HasDeliberateAccessRule(http.GetEndpoint()!.Metadata)
                 ? send(http)
-                : DashboardApi.SendProblemAsync(http, StatusCodes.Status403Forbidden,
-                    "Outside Development, call RequireAuthorization or AllowAnonymous on the result of MapPawlDashboard.");
+                : DashboardApi.SendProblemAsync(http, StatusCodes.Status403Forbidden, "Outside Development, call RequireAuthorization"
+                    + " with a policy for operators on the result of MapPawlDashboard, and do not map it in an anonymous group.");
         });
     }
+
+    /// <summary>A fallback policy, or a parent group's bare <c>RequireAuthorization()</c>, usually admits every customer.</summary>
+    private static bool HasDeliberateAccessRule(EndpointMetadataCollection metadata)
+    {
+        var own = metadata.SkipWhile(item => item is not OwnMetadataStart).ToList();
+        if (metadata.GetMetadata<IAllowAnonymous>() is not null) // ASP.NET Core then ignores all policies
+            return own.Exists(item => item is IAllowAnonymous);
+        return own.Exists(item => item is IAuthorizeData) || metadata.Any(item => item switch
+        {
+            IAuthorizeData data => data.Policy is not null || data.Roles is not null,
+            AuthorizationPolicy policy => policy.Requirements.Any(each => each is not DenyAnonymousAuthorizationRequirement),
+            _ => false,
+        });
+    }
+
+    /// <summary>In an endpoint's metadata, the items before this one come from the parent groups.</summary>
+    private sealed class OwnMetadataStart;
 }

@@ -39,7 +39,7 @@ public static class LeaderServiceExtensions
         var options = new LeaderServiceOptions();
         configure?.Invoke(options);
         var provider = options.Provider;
-        var request = new LockRequest(name) { Lease = options.Lease, MaxHold = Timeout.InfiniteTimeSpan };
+        var request = new LockRequest(name) { Lease = options.Lease, MaxHold = Timeout.InfiniteTimeSpan, Label = LeaderElection.Label };
         var registration = new Registration(name, provider);
         if (services.Any(service => service.ServiceType == typeof(Registration) && registration.Equals(service.ImplementationInstance)))
             throw new InvalidOperationException($"AddLeaderService was already called with the name '{name}'. Each service needs its own.");

@@ -6,13 +6,15 @@ using Microsoft.AspNetCore.Http;
 namespace Pawl.AspNetCore;
 
 /// <summary>The JSON of dashboard/api.c. It is built from nodes, so the application's JSON options do not affect it.</summary>
-internal sealed class DashboardApi(ILockAdmin admin)
+internal sealed class DashboardApi(ILockAdmin admin, string pattern)
 {
     private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000;
     private static readonly string[] Severities = ["ok", "info", "skipped", "warn", "fail"];
 
-    private readonly SharedScan<LockList> locks = new(() => admin.ListAsync(maxKeys: MaxKeys), TimeSpan.FromSeconds(1));
+    private readonly SharedScan<LockList> locks = new(() => admin.ListAsync(pattern, MaxKeys), TimeSpan.FromSeconds(1));
     private readonly SharedScan<StoreReport> report = new(() => admin.DiagnoseAsync(readOnly: true), TimeSpan.FromMinutes(1));
+
+    private enum Urgency { MinHold, Leader, Held, Waiters, Problem }
 
     public static Task SendProblemAsync(HttpContext http, int status, string message) =>
         SendAsync(http, status, new() { ["status"] = status, ["message"] = message });
@@ -61,13 +63,15 @@ internal sealed class DashboardApi(ILockAdmin admin)
             where info.WaiterCount >= minWaiters && (exact is null || info.Name == exact)
             where Matches(info.Name) || info.Holders.Any(holder => Matches(holder.Owner) || Matches(holder.Host))
             let worst = WorstHolder(info)
-            orderby worst.State > LockHolderState.Foreign ? worst.State : default descending, worst.HeldFor descending
+            let urgency = UrgencyOf(info, worst)
+            orderby urgency descending, urgency == Urgency.Problem ? worst.State : default descending, worst.HeldFor descending
             select info).ToList();
         return new()
         {
             ["store"] = admin.Address,
             ["age_ms"] = Ms(locks.Age),
             ["truncated"] = all.IsTruncated,
+            ["may_miss_shards"] = all.MayMissShards,
             ["n_unreadable"] = all.UnreadableCount,
             ["totals"] = TotalsJson(all),
             ["matched"] = matches.Count,
@@ -81,19 +85,33 @@ internal sealed class DashboardApi(ILockAdmin admin)
             : throw new BadHttpRequestException($"{name} is '{text}'; expected 0 to {max}");
     }
 
+    private static Urgency UrgencyOf(LockInfo info, LockHolder worst) => worst.State switch
+    {
+        > LockHolderState.Foreign => Urgency.Problem,
+        _ when IsHealthyLeader(worst) => Urgency.Leader,
+        _ when info.WaiterCount > 0 => Urgency.Waiters,
+        LockHolderState.MinHold => Urgency.MinHold,
+        _ => Urgency.Held,
+    };
+
+    private static bool IsHealthyLeader(LockHolder holder) =>
+        holder is { State: LockHolderState.Healthy, HasMaxHold: false } && holder.Owner.Split(':', 2) is [_, LeaderElection.Label];
+
+    private static bool HasEnded(LockHolder holder) => holder.State == LockHolderState.MinHold;
+
     private static JsonObject TotalsJson(LockList all)
     {
-        // A minimum hold is not running work.
-        var holds = from info in all from holder in info.Holders where holder.HoldCount > 0 select (info.Name, Ms: Ms(holder.HeldFor));
+        var ordinary = all.Where(info => !IsHealthyLeader(info.Holders[0])).ToList();
+        var holds = from info in ordinary from holder in info.Holders where !HasEnded(holder) select (info.Name, Ms: Ms(holder.HeldFor));
         var longest = holds.Prepend((Name: "", Ms: 0L)).MaxBy(hold => hold.Ms);
         return new()
         {
             ["locks"] = all.Count,
-            ["holders"] = all.Sum(info => info.HolderCount),
+            ["holders"] = all.Sum(info => info.HolderCount - info.Holders.Count(HasEnded)),
             ["waiters"] = all.Sum(info => info.WaiterCount),
             ["longest_hold_name"] = longest.Name,
             ["longest_hold_ms"] = longest.Ms,
-            ["longest_wait_ms"] = all.SelectMany(info => info.Waiters).Select(waiter => Ms(waiter.WaitingFor)).Prepend(0).Max(),
+            ["longest_wait_ms"] = ordinary.SelectMany(info => info.Waiters).Select(waiter => Ms(waiter.WaitingFor)).Prepend(0).Max(),
         };
     }
 

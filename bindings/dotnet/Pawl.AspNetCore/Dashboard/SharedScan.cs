@@ -5,12 +5,14 @@ namespace Pawl.AspNetCore;
 /// <summary>One read of the store that all viewers share. A failure is shared too, to spare a failing store.</summary>
 internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
 {
-    private const int PauseFactor = 4; // a scan is followed by a pause this many times as long
+    // A scan is followed by a pause this many times as long, so it takes under 5 % of a server's time.
+    private const int PauseFactor = 20;
     private static readonly TimeSpan FailureLifetime = TimeSpan.FromSeconds(1);
 
     private readonly object sync = new();
     private Task<T>? latest;
-    private long started, ended;
+    private long ended;
+    private TimeSpan pause, previousDuration = TimeSpan.MaxValue;
 
     public TimeSpan Age => Stopwatch.GetElapsedTime(Volatile.Read(ref ended));
 
@@ -22,8 +24,8 @@ internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
             {
                 null => false,
                 { IsCompleted: false } => true,
-                { IsCompletedSuccessfully: false } => Age < FailureLifetime,
-                _ => Age < lifetime || Age < PauseFactor * Stopwatch.GetElapsedTime(started, ended),
+                { IsCompletedSuccessfully: false } => Age < FailureLifetime || Age < pause,
+                _ => Age < lifetime || Age < pause,
             };
             return isFresh ? latest! : latest = ReadAsync();
         }
@@ -31,10 +33,15 @@ internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
 
     private async Task<T> ReadAsync()
     {
-        started = Stopwatch.GetTimestamp();
+        var started = Stopwatch.GetTimestamp();
         try
         {
-            return await read();
+            var result = await read();
+            // Use the shorter of the last two scans. One that met a stall of the store would freeze the page for minutes.
+            var duration = Stopwatch.GetElapsedTime(started);
+            pause = PauseFactor * (duration < previousDuration ? duration : previousDuration);
+            previousDuration = duration;
+            return result;
         }
         finally
         {

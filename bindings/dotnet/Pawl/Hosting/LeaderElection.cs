@@ -9,6 +9,9 @@ namespace Pawl;
 internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks, LockRequest request,
     [DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)] Type serviceType) : BackgroundService
 {
+    /// <summary>Tells the dashboard and pawl doctor that a long hold and waiting standbys are intended.</summary>
+    public const string Label = "leader";
+
     private static readonly TimeSpan FirstDelay = TimeSpan.FromSeconds(1), LongestDelay = TimeSpan.FromSeconds(30);
     private static readonly TimeSpan FirstReportDelay = TimeSpan.FromSeconds(10), ReportInterval = TimeSpan.FromMinutes(1);
 
