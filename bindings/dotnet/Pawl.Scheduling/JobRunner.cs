@@ -16,7 +16,7 @@ internal sealed class JobRunner(JobServices services, Schedule schedule) : Backg
 
     public override Task StartAsync(CancellationToken cancellationToken)
     {
-        if (services.Admin is LockProvider { SupportsMinHold: false } store)
+        if (services.Locks is LockProvider { SupportsMinHold: false } store)
             throw new LockUsageException($"Job '{schedule.Name}' needs a minimum hold time, which {store.Address} does not support.");
         upcoming = schedule.After(services.Time.GetUtcNow());
         services.Logger.JobScheduled(schedule.Name, upcoming.Due, schedule.Options.TimeZone.Id);

@@ -15,16 +15,12 @@ internal sealed class JobServices
         Time = root.GetService<TimeProvider>() ?? TimeProvider.System;
         Locks = Find<ILockProvider>(root) ?? throw new InvalidOperationException(
             providerKey is null ? "AddScheduledJob needs AddPawl." : $"AddScheduledJob needs AddKeyedPawl with the key '{providerKey}'.");
-        Admin = Locks as ILockAdmin ?? Find<ILockAdmin>(root);
     }
 
     public IServiceProvider Root { get; }
     public ILogger Logger { get; }
     public TimeProvider Time { get; }
     public ILockProvider Locks { get; }
-
-    /// <summary>Null if the application has registered its own provider without <c>AddPawl</c>.</summary>
-    public ILockAdmin? Admin { get; }
 
     /// <summary>Resolves one of pawl's services for the job's provider.</summary>
     public T? Find<T>(IServiceProvider services) =>

@@ -1,47 +1,43 @@
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
+using static Pawl.Scheduling.StartRecord;
 
 namespace Pawl.Scheduling;
 
 /// <summary>Runs one occurrence of a job, unless another instance starts it first. It always logs an outcome.</summary>
 /// <remarks>
 /// <list type="number">
-/// <item>Only the holder of the job's lock writes the start record, by acquiring and releasing a lock with a minimum hold.</item>
-/// <item>
-/// An instance starts the work only after it has read its own record from the store. If the release had not arrived,
-/// the record would end with its lease, and another instance would repeat the run.
-/// </item>
-/// <item>
-/// Only another instance's record proves that the occurrence has started. A busy lock does not: its holder can be the
-/// previous run, a grant whose reply was lost, or a split vote on Redlock.
-/// </item>
-/// <item>Without that proof, an instance keeps trying until the deadline, and then reports the occurrence as missed.</item>
+/// <item>An instance reserves the occurrence, acquires the job's lock, and then writes the <see cref="StartRecord"/>.</item>
+/// <item>It starts the work only when the store has that record. Otherwise another instance could repeat the run.</item>
+/// <item>The other instances wait for the reservation. They give up only when they see the record.</item>
+/// <item>An instance that has seen no record by the deadline reports the occurrence as missed.</item>
 /// </list>
 /// </remarks>
 internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, Occurrence occurrence)
 {
-    // A wait for the job's lock reports why it fails only at its timeout. The next wait follows after the delay.
+    // A wait reports why it fails only at its timeout. The next wait follows after the delay.
     private static readonly TimeSpan LongestWait = TimeSpan.FromSeconds(5), RetryDelay = TimeSpan.FromSeconds(0.2);
     // If the store loses the record before all instances have read it, the run repeats. So the first reads come early.
     private static readonly TimeSpan FirstPollDelay = TimeSpan.FromMilliseconds(10), LongestPollDelay = TimeSpan.FromSeconds(1);
 
     private readonly ILogger logger = services.Logger;
-    private volatile string storedJobName = schedule.Name; // a decorator of the provider may add a prefix
-    private volatile string? ownRecordOwner; // null until this instance has begun to write the record
+    private readonly StartRecord record = new(services.Locks, occurrence.StartRecord);
+    private readonly CancellationTokenSource startedElsewhere = new();
     private bool hasStarted;
 
     private TimeSpan TimeLeft => occurrence.Deadline - services.Time.GetUtcNow();
+
+    private TimeSpan NextWait => Schedule.Clamp(TimeLeft, TimeSpan.Zero, LongestWait);
 
     /// <param name="stopping">Canceled when the shutdown begins.</param>
     /// <param name="abort">Canceled at the host's shutdown timeout.</param>
     public async Task RunAsync(CancellationToken stopping, CancellationToken abort)
     {
-        using var startedElsewhere = new CancellationTokenSource();
         using var ended = new CancellationTokenSource();
-        var polling = PollRecordAsync(startedElsewhere, ended.Token);
+        var polling = PollRecordAsync(ended.Token);
         try
         {
-            await RetryUntilDeadlineAsync(startedElsewhere, stopping, abort);
+            await RetryUntilDeadlineAsync(stopping, abort);
             logger.JobFinished(schedule.Name, occurrence.Due);
         }
         catch (Exception error)
@@ -57,78 +53,64 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         await polling.ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
     }
 
-    /// <summary>The instance that runs the job keeps its lock for the whole run. Its record ends the wait of the others.</summary>
-    private async Task PollRecordAsync(CancellationTokenSource startedElsewhere, CancellationToken ended)
+    /// <summary>Ends the wait for the reservation, which a record would block for its whole minimum hold.</summary>
+    private async Task PollRecordAsync(CancellationToken ended)
     {
-        for (var delay = FirstPollDelay; ; delay = Min(1.5 * delay, LongestPollDelay))
+        var delay = FirstPollDelay;
+        do
         {
             await Task.Delay(delay, ended);
-            try
-            {
-                if (await ReadRecordOwnerAsync(startedElsewhere, ended) is not null)
-                    return;
-            }
-            catch (LockStoreException)
-            {
-                // The wait for the job's lock meets the same outage, and logs it.
-            }
+            delay = Schedule.Clamp(1.5 * delay, FirstPollDelay, LongestPollDelay);
         }
+        while (!hasStarted && await CheckRecordAsync(ended) == Author.Nobody);
     }
 
-    /// <summary>Returns null if there is no start record. Cancels the source if the record is another instance's.</summary>
-    private async Task<string?> ReadRecordOwnerAsync(CancellationTokenSource startedElsewhere, CancellationToken cancellationToken)
+    private async Task<Author> CheckRecordAsync(CancellationToken cancellationToken)
     {
-        if (services.Admin is null) // the provider is a test double, which has no store to read
-            return ownRecordOwner;
-        var record = await services.Admin.InspectAsync(Schedule.RecordName(storedJobName, occurrence.Due), cancellationToken);
-        if (record is not { Holders: [{ State: LockHolderState.MinHold } holder] })
-            return null;
-        if (holder.Owner != ownRecordOwner)
+        var author = await record.ReadAuthorAsync(cancellationToken);
+        if (author == Author.AnotherInstance)
             await startedElsewhere.CancelAsync();
-        return holder.Owner;
+        return author;
     }
 
     /// <summary>Retries the locks, but never the work.</summary>
-    private async Task RetryUntilDeadlineAsync(CancellationTokenSource startedElsewhere, CancellationToken stopping, CancellationToken abort)
+    private async Task RetryUntilDeadlineAsync(CancellationToken stopping, CancellationToken abort)
     {
+        var author = Author.Nobody;
         for (var isFirstAttempt = true; ; isFirstAttempt = false)
         {
-            // The other instances give up when they see this instance's record, so a shutdown must not drop the run then.
-            using var giveUp = CancellationTokenSource.CreateLinkedTokenSource(
-                startedElsewhere.Token, ownRecordOwner is null ? stopping : abort);
             try
             {
-                var wait = Min(LongestWait, TimeLeft);
-                await using var handle = await services.Locks.TryAcquireAsync(occurrence.JobLock, wait > TimeSpan.Zero ? wait : default, giveUp.Token)
-                    ?? throw new LockBusyException("the previous run still holds the lock, or an instance that has crashed");
-                storedJobName = handle.Name;
-                await WriteRecordAsync(giveUp.Token);
-                var recordOwner = await ReadRecordOwnerAsync(startedElsewhere, abort);
-                startedElsewhere.Token.ThrowIfCancellationRequested();
-                if (recordOwner is null)
-                    throw new LockStoreException("the store has not recorded the start of the run");
-                handle.ThrowIfLost();
-                await RunJobAsync(handle, abort);
+                await AttemptAsync(isRecorded: author == Author.ThisInstance, GiveUpToken(), abort);
                 return;
             }
-            catch (PawlException error) when (!hasStarted && error is not LockUsageException && TimeLeft > RetryDelay)
+            catch (PawlException error) when (!hasStarted && error is not LockUsageException)
             {
+                await Task.Delay(RetryDelay, GiveUpToken());
+                author = await CheckRecordAsync(GiveUpToken());
+                if (author == Author.AnotherInstance || TimeLeft <= TimeSpan.Zero)
+                    throw;
                 if (isFirstAttempt)
                     logger.JobDelayed(schedule.Name, occurrence.Due, error.Message);
             }
-            await Task.Delay(RetryDelay, abort);
         }
+
+        // The other instances give up when they see this instance's record, so a shutdown must not drop the run then.
+        CancellationToken GiveUpToken() => record.MayBeOwn ? abort : stopping;
     }
 
-    /// <summary>Does nothing if the record's lock is busy. The release of that lock starts its minimum hold.</summary>
-    private async Task WriteRecordAsync(CancellationToken cancellationToken)
+    private async Task AttemptAsync(bool isRecorded, CancellationToken giveUp, CancellationToken abort)
     {
-        await using var record = await services.Locks.TryAcquireAsync(occurrence.StartRecord, TimeSpan.Zero, cancellationToken);
-        if (record is null)
-            return;
-        ownRecordOwner = $"{record.Owner}";
+        using var endWait = CancellationTokenSource.CreateLinkedTokenSource(giveUp, startedElsewhere.Token);
+        await using var reservation = isRecorded ? null : await record.ReserveAsync(NextWait, endWait.Token);
+        await using var handle = await services.Locks.TryAcquireAsync(occurrence.JobLock, NextWait, endWait.Token)
+            ?? throw new LockBusyException("the previous run still holds the lock, or another holder does, such as a crashed instance");
+        if (reservation is not null && !await record.WriteAsync(reservation, endWait.Token))
+            throw new LockStoreException("the store has not confirmed the start of the run");
         if (services.Time.GetUtcNow() >= occurrence.RecordDeadline)
-            throw new TimeoutException("the store granted it so late that another instance may have run it");
+            throw new TimeoutException("it is so late that the record of another instance's run may have expired");
+        handle.ThrowIfLost();
+        await RunJobAsync(handle, abort);
     }
 
     private async Task RunJobAsync(ILockHandle handle, CancellationToken abort)
@@ -153,6 +135,4 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
             handle.ThrowIfLost();
         abort.ThrowIfCancellationRequested(); // a loop that returns at the cancellation has not finished its work
     }
-
-    private static TimeSpan Min(TimeSpan one, TimeSpan other) => one < other ? one : other;
 }

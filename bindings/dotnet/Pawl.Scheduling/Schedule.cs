@@ -50,7 +50,7 @@ internal sealed partial class Schedule
         catch (FormatException error)
         {
             throw new ArgumentException($"The schedule '{cron}' of job '{name}' is invalid. {error.Message} A schedule has"
-                + " five fields, such as '0 2 * * *', or six that begin with the second. It has no year.", nameof(cron), error);
+                + " five fields, such as '0 2 * * *', or six that begin with the second. A field for the year is not supported.", nameof(cron), error);
         }
     }
 
@@ -58,15 +58,14 @@ internal sealed partial class Schedule
     public string Name { get; }
     public ScheduledJobOptions Options { get; }
 
-    public static string RecordName(string jobName, DateTimeOffset due) => $"{jobName}:{due.UtcDateTime:s}Z";
-
     public Occurrence After(DateTimeOffset time)
     {
         var due = DueAfter(time);
         var next = DueAfter(due);
-        var record = new LockRequest(RecordName(Name, due))
+        var record = new LockRequest($"{Name}:{due.UtcDateTime:s}Z")
         {
             MinHold = Options.MinHold ?? Clamp(2 * (next - due), Minute, Hour),
+            MaxHold = Timeout.InfiniteTimeSpan, // the provider's own could end a reservation that waits for the previous run
             Reentrant = false,
         };
         // Twice the interval would be too long before a gap: a run that hangs on Friday evening would last until Wednesday.
@@ -81,5 +80,5 @@ internal sealed partial class Schedule
     private DateTimeOffset DueAfter(DateTimeOffset time) =>
         expression.GetNextOccurrence(time, Options.TimeZone) ?? throw new FormatException("That date does not exist.");
 
-    private static TimeSpan Clamp(TimeSpan value, TimeSpan min, TimeSpan max) => new(Math.Clamp(value.Ticks, min.Ticks, max.Ticks));
+    public static TimeSpan Clamp(TimeSpan value, TimeSpan min, TimeSpan max) => new(Math.Clamp(value.Ticks, min.Ticks, max.Ticks));
 }

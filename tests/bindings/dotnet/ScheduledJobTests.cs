@@ -15,14 +15,14 @@ public sealed class ScheduledJobTests : IAsyncDisposable
     private readonly WebApp app;
     private Func<CancellationToken, Task> work = _ => Task.CompletedTask;
     private Func<Task>? afterRecordGrant;
-    private string prefix = "";
+    private string suffix = "";
     private int runs;
 
     public ScheduledJobTests()
     {
         app = new(services => services.AddPawl(NewMemoryUrl())
             .AddLogging(logging => logging.AddFilter("Pawl.Scheduling", LogLevel.Debug))
-            .AddSingleton<ILockProvider>(root => new Decorator(root.GetRequiredService<LockProvider>()) { Rewrite = AddPrefix, AfterGrant = OnGrantAsync })
+            .AddSingleton<ILockProvider>(root => new Decorator(root.GetRequiredService<LockProvider>()) { Rewrite = Rename, AfterGrant = OnGrantAsync })
             .AddSingleton<TimeProvider>(clock).AddSingleton(this)
             .AddScheduledJob<Job>("k", "*/5 9-17 * * MON-FRI"));
         app.Log.Level = LogLevel.Debug;
@@ -47,18 +47,18 @@ public sealed class ScheduledJobTests : IAsyncDisposable
     {
         await using var abandoned = await app.Locks.AcquireAsync(StartRecord);
         await BecomeDueAsync();
-        await Eventually(() => !granted.IsEmpty);
         clock.Advance(TimeSpan.FromMinutes(30));
         await ExpectAsync("JobMissed", runs: 0);
     }
 
-    [Theory, InlineData(false), InlineData(true)]
-    public async Task AnotherInstancesRecordEndsTheAttempts(bool isStillRunning)
+    [Theory, InlineData(""), InlineData(":renamed by a decorator")]
+    public async Task AnotherInstancesRecordEndsTheAttemptsWithoutTheJobsLock(string suffix)
     {
-        await using var running = isStillRunning ? await app.Locks.AcquireAsync(new("k") { Reentrant = false }) : null;
-        await app.Locks.CanEnter(new(StartRecord) { MinHold = 10 * Long });
+        this.suffix = suffix;
+        await app.Locks.CanEnter(new(StartRecord + suffix) { MinHold = 10 * Long });
         await BecomeDueAsync();
         await ExpectAsync("JobStartedElsewhere", runs: 0);
+        Assert.Empty(granted);
     }
 
     [Theory, InlineData(false), InlineData(true)]
@@ -120,15 +120,17 @@ public sealed class ScheduledJobTests : IAsyncDisposable
     {
         await BecomeDueAsync();
         await ExpectAsync("JobFinished", runs: 1);
-        Assert.Equal(new DateTimeOffset(2030, 1, 7, 9, 5, 0, default), FridayEvening + granted.First().MaxHold);
+        Assert.Equal(new DateTimeOffset(2030, 1, 7, 9, 5, 0, default), FridayEvening + granted.First(request => request.Names is ["k"]).MaxHold);
     }
 
     [Fact]
-    public async Task ADecoratorMayAddAPrefix()
+    public async Task AnInstanceThatStopsBeforeTheStartLeavesTheRunToTheOthers()
     {
-        prefix = "tenant:";
+        await using var previousRun = await app.Locks.AcquireAsync(new("k") { Reentrant = false });
         await BecomeDueAsync();
-        await ExpectAsync("JobFinished", runs: 1);
+        await app.Host.StopAsync();
+        await ExpectAsync("JobMissed", runs: 0);
+        Assert.True(await app.Locks.CanEnter(StartRecord));
     }
 
     [Fact]
@@ -158,17 +160,17 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         await Eventually(async () =>
         {
             clock.Advance(Seconds(0.1));
-            return !granted.IsEmpty || Outcome is not null || await app.Locks.InspectAsync("k") is { WaiterCount: 1 };
+            return !granted.IsEmpty || Outcome is not null || await app.Locks.InspectAsync(StartRecord + suffix) is { WaiterCount: 1 };
         });
     }
 
-    private LockRequest AddPrefix(LockRequest request) =>
-        prefix == "" ? request : new(prefix + request) { MinHold = request.MinHold };
+    private LockRequest Rename(LockRequest request) =>
+        suffix == "" ? request : new(request + suffix) { MinHold = request.MinHold, Owner = request.Owner };
 
     private Task OnGrantAsync(LockRequest request)
     {
         granted.Enqueue(request);
-        return request.Names is [StartRecord] && Interlocked.Exchange(ref afterRecordGrant, null) is { } fault ? fault() : Task.CompletedTask;
+        return request is { Names: [StartRecord], MinHold: not null } && Interlocked.Exchange(ref afterRecordGrant, null) is { } fault ? fault() : Task.CompletedTask;
     }
 
     private sealed class Job(ScheduledJobTests test, IScopedLocks locks) : IScheduledJob

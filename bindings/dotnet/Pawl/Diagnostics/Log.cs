@@ -8,7 +8,7 @@ internal static partial class Log
     private const int LibraryEventBase = 100;
 
     public const string SlowWorkAdvice =
-        "For longer work, raise MaxHold in the LockRequest or in PawlOptions, or MaxHoldSeconds in [Lock]";
+        "For longer work, raise MaxHold in the LockRequest, in PawlOptions or in a scheduled job's options, or MaxHoldSeconds in [Lock]";
     public const string LongScopeAdvice = "Its scope has not ended, and IScopedLocks holds a lock until then. Create a scope"
         + " for each job, row or event, and call BindToScope on it";
 
