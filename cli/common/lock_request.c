@@ -221,14 +221,23 @@ static void on_explained(void *arg, int result, struct pawl_lock_info *info)
     pawl_lock_info_free(info);
 }
 
+/* Without a minimum hold, a lock that is free again may mean that a short job has just finished on
+ * another host, and a retry would repeat it. So a plain busy result is then trusted, unless an
+ * outage may have left grants behind. */
+static bool doubts_competitor(const struct lock_request *request)
+{
+    return request->needs_competitor &&
+           (request->args->options.min_hold_ms > 0 || request->outage_reported);
+}
+
 /* A busy result has a detail only if something unusual is in the way. Returns whether an inspection
- * has started, to find out what that is or to find the competitor. */
+ * has started, to find out what that is or to find the competitor. A split vote has a detail. */
 static bool explain_busy(struct lock_request *request)
 {
     bool has_detail = strcmp(pawl_error_detail(), pawl_strerror(PAWL_EBUSY)) != 0;
 
     request->busy_reason = has_detail ? format_text("%s", pawl_error_detail()) : NULL;
-    if (!has_detail && !request->needs_competitor)
+    if (!has_detail && !doubts_competitor(request))
         return false;
     request->state = REQUEST_EXPLAINING;
     return pawl_inspect_async(request->client, request->args->name, on_explained, request) == 0;

@@ -52,7 +52,7 @@ struct lock_request {
     /* Set by the caller. */
     const struct lock_args *args;
     const char *inherited_owner; /* owner of an enclosing pawl run, or NULL */
-    /* Give up only for another holder that an inspection has shown. Without one, as in an outage,
+    /* Give up only for another holder. Without one, as in an outage or after a split vote,
      * keep trying after the wait timeout, for up to 2 minutes. */
     bool needs_competitor;
     void (*done)(void *arg, int result, struct pawl_lock *lock); /* takes ownership of @lock */

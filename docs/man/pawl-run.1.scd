@@ -54,8 +54,8 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 	Label shown by ls and show (default: the command name).
 
 *--on-busy fail|skip*
-	Exit with 246 or 0 if the lock is busy; --wait defaults to 0. The lock counts as busy only if the
-	store shows another holder. Otherwise, as after a failover, pawl retries for up to 2 minutes.
+	Exit with 246 or 0 if the lock is busy; --wait defaults to 0. The lock counts as busy only if it
+	has another holder. In an outage or after a split vote on Redlock, pawl retries for up to 2 minutes.
 
 *-E, --exit CODE*
 	Exit code for a busy lock; REASON=CODE,... sets the others.

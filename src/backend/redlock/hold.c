@@ -307,6 +307,8 @@ static void on_busy(struct hold *hold, bool split, uint64_t holder_token)
     hold->error = 0;
     hold->base.events->waiting(&hold->base);
     hold->n_splits += split;
+    if (split && hold->busy_detail == NULL)
+        hold->busy_detail = "the votes are split, so the lock may have no holder";
     hold->found_held |= split ? hold->n_splits > SPLIT_RETRIES
                               : holder_token != 0 || hold->action != PAWLI_VOTE_YIELD;
     if (hold->found_held && is_try(hold)) {

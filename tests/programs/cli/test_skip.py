@@ -43,6 +43,27 @@ def test_split_vote_is_no_reason_to_skip(tmp_path):
     assert (tmp_path / "ran").exists()
 
 
+class EndsHolderAtRefusal(Proxy):
+    """Removes the lock "job" while the first reply that finds it busy is on its way."""
+
+    def __init__(self, redis):
+        self.redis = redis
+        super().__init__(redis.socket)
+
+    def change(self, _number, to_server, data):
+        if not to_server and b":-100\r\n" in data:  # PAWL_EBUSY
+            self.redis("DEL", "job")
+        return data
+
+
+@pytest.mark.parametrize("options, output", [([], ""), (["--min-hold", "1m"], "ran\n")])
+def test_free_lock_shows_that_nobody_ran_only_with_a_min_hold(redis, options, output):
+    pawl(redis, "acquire", "--lease", "10m", "job", code=0)
+    with EndsHolderAtRefusal(redis) as proxy:
+        done = pawl(proxy, "run", "--on-busy", "skip", *options, "job", "--", "echo", "ran", code=0)
+    assert done.out == output
+
+
 class RequestRecorder(Proxy):
     requests = b""
 
