@@ -21,10 +21,12 @@ from ._request import Middleware, RequestScope, current
 
 FASTAPI_REPLACEMENT = """Lock inside the endpoint, and commit and close the session in the block:
 
-    with locks.lock(name) as handle, session:  # `async with` in an `async def`
+    with locks.lock(name) as handle, session:
         ...  # read and write
         handle.check()
-        session.commit()"""
+        session.commit()
+
+In an `async def`, write `async with` and `await session.commit()`."""
 
 
 def refuse_in_sync_dependency(caller: FrameType) -> None:

@@ -99,9 +99,9 @@ class Lock(BlockManager[Handle]):
         """Decorate a function or coroutine function so that each call holds the lock.
 
         A str name is a template for the call's arguments, such as "order:{order.id}". The function
-        gets its handle from pawl.current_handle(). Under pawl's middleware, a Django view holds
-        the lock until its request has ended, and a FastAPI or Starlette endpoint raises UsageError.
-        Anywhere else, the lock ends with the function, so the function itself must commit.
+        gets its handle from pawl.current_handle(). The lock ends with the function, so the function
+        itself must commit. Under pawl.django's middleware, a view keeps the lock until its request
+        has ended. Under pawl.asgi's, a FastAPI or Starlette endpoint raises UsageError.
 
         Equal values give the same name, and a collection gives one name for each element. A call
         raises InvalidLockName for an empty value, and UsageError for one without a stable text,

@@ -27,7 +27,7 @@ class ErrorMiddleware:
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
-        request = _request.RequestScope(lambda function, _: _refuse_endpoint(scope, function))
+        request = _request.RequestScope(lambda function, _: _refuse_endpoint(self, scope, function))
         response = _Response(scope, request, send)
         try:
             try:
@@ -49,10 +49,10 @@ class ErrorMiddleware:
                 await response.send_error(error)
 
 
-def _refuse_endpoint(scope: Any, function: Callable[..., Any]) -> bool:
+def _refuse_endpoint(app: Any, scope: Any, function: Callable[..., Any]) -> bool:
     """Raise UsageError for a decorated endpoint. No other function's lock is kept: return False."""
     # Starlette's router sets "endpoint", but in a copy if an inner middleware has copied the scope.
-    for endpoint in _endpoints_below(scope.get("endpoint") or scope.get("app")):
+    for endpoint in _endpoints_below(scope.get("endpoint") or scope.get("app") or app):
         if isinstance(endpoint, type):
             endpoint = getattr(endpoint, scope["method"].lower(), None)
         if endpoint and inspect.unwrap(endpoint) is inspect.unwrap(function):
@@ -64,11 +64,12 @@ def _refuse_endpoint(scope: Any, function: Callable[..., Any]) -> bool:
 
 
 def _endpoints_below(node: Any) -> Iterator[Any]:
-    """`node` is an application, a mount, a route or an endpoint."""
+    """`node` is an application, middleware, a mount, a route or an endpoint."""
     yield getattr(node, "endpoint", node)
     routes = getattr(node, "routes", None)
-    for route in routes if isinstance(routes, list) else ():
-        yield from _endpoints_below(route)
+    children = routes if routes and isinstance(routes, list) else [getattr(node, "app", None)]
+    for child in filter(None, children):
+        yield from _endpoints_below(child)
 
 
 class _Response:

@@ -157,6 +157,7 @@ def test_fastapi_refuses_only_a_block_around_the_yield_of_a_def_dependency(clien
 def test_decorated_endpoint_is_refused_below_a_mount_and_in_a_class(client, app, copies_scope):
     from fastapi import FastAPI
     from starlette.endpoints import HTTPEndpoint
+    from starlette.middleware.gzip import GZipMiddleware
 
     class Orders(HTTPEndpoint):
         @client.lock("k")
@@ -168,7 +169,7 @@ def test_decorated_endpoint_is_refused_below_a_mount_and_in_a_class(client, app,
         shop.add_middleware(lambda app: lambda scope, *channels: app(dict(scope), *channels))
     shop.add_route("/class", Orders)
     shop.get("/function")(client.lock("k")(lambda: None))
-    app.mount("/shop", shop)
+    app.mount("/shop", GZipMiddleware(shop))
     for path in ("/shop/class", "/shop/function"):
         with pytest.raises(pawl.UsageError, match="session.commit"):
             get_statuses(app, [path])
