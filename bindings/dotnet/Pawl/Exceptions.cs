@@ -8,6 +8,9 @@ public abstract class PawlException : Exception
 
     /// <summary>The lock concerned, or null. The names of a multi-key lock are separated by commas.</summary>
     public string? LockName { get; init; }
+
+    /// <summary>The provider whose acquire has failed, even behind a decorator. Null for any other call.</summary>
+    internal LockProvider? Provider { get; set; }
 }
 
 /// <summary>Another owner held the lock for the whole timeout. An outage is never reported this way.</summary>
@@ -30,10 +33,13 @@ public sealed class LockBusyException(string message, Exception? innerException 
             MinHold = request.MinHold > TimeSpan.Zero ? request.MinHold : null,
         };
 
+    /// <summary>A retry can succeed, because the other task may itself have waited for a competitor.</summary>
+    internal static LockBusyException BehindParallelTask(LockRequest request) => For(request, "another task or scope of the same request"
+        + " or job holds it. A call does not re-enter after an async helper has returned the handle, or after a yield return");
+
     internal static LockBusyException BehindCaller(LockRequest request) =>
         new($"Lock '{request}' is busy: its own request or job holds it. Another scope gets the lock only after the holder's"
-            + " scope has ended, so do this work in that scope, or do not await it. Parallel tasks enter one at a time. A call"
-            + " does not re-enter with a timeout of zero, after an async helper has returned the handle, or after a yield return.")
+            + " scope has ended, so do this work in that scope. A call with Reentrant = false or a timeout of zero never re-enters.")
         {
             LockName = request.ToString(),
             IsHeldByCaller = true,
@@ -79,9 +85,6 @@ public class LockStoreException(string message, Exception? innerException = null
 {
     /// <summary>False if the store has replied with an error that does not pass by itself, such as a lack of memory.</summary>
     internal bool IsOutage { get; init; }
-
-    /// <summary>The provider whose acquire has failed, even behind a decorator. Null for any other call.</summary>
-    internal LockProvider? Provider { get; set; }
 
     /// <summary>The store is reachable, but grants no locks yet, as in a recovery period.</summary>
     internal bool IsNotReady { get; init; }

@@ -4,7 +4,8 @@ namespace Pawl;
 /// <remarks>
 /// <c>AddPawl</c> registers it as a scoped service. With Pawl.AspNetCore, the scope of a request is its pipeline, and a
 /// loss fails the request as it does with <c>[Lock]</c>. The run of a scheduled job is a scope too. Any other
-/// dependency-injection scope needs <see cref="BindToScope"/>. Outside a request, call <see cref="ThrowIfLost"/> before the commit.
+/// dependency-injection scope needs <see cref="BindToScope"/>. Except in a request's own services, call
+/// <see cref="ThrowIfLost"/> before the commit.
 /// </remarks>
 public interface IScopedLocks
 {

@@ -17,7 +17,7 @@ public static class LeaderServiceExtensions
     /// <typeparam name="TService">
     /// Usually a <see cref="BackgroundService"/>. For the fencing token, its constructor can take an <see cref="ILockHandle"/>.
     /// The <c>StopAsync</c> of any other service must wait for its work, such as a running timer callback.
-    /// If <c>StartAsync</c> throws, the service is disposed without a call of <c>StopAsync</c>.
+    /// If <c>StartAsync</c> throws, <c>StopAsync</c> gets 5 s to end what has already begun.
     /// </typeparam>
     /// <param name="services">The application's services, with <c>AddPawl</c>.</param>
     /// <param name="name">The lock name.</param>

@@ -131,7 +131,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         }
         catch (Exception error)
         {
-            (error as LockStoreException)?.Provider = this;
+            (error as PawlException)?.Provider = this;
             var canceled = error is OperationCanceledException;
             Telemetry.EndWait(wait, canceled ? "canceled" : "error", canceled ? null : error);
             throw;
@@ -143,8 +143,14 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         }
 
         Telemetry.EndWait(wait, granted ? "acquired" : "busy");
+        if (!granted && throwIfBusy)
+        {
+            var busy = CreateBusyException(request, entry, result.Detail, caller);
+            busy.Provider = this;
+            throw busy;
+        }
         if (!granted)
-            return throwIfBusy ? throw CreateBusyException(request, entry, result.Detail, caller) : null;
+            return null;
         handle.BeginHold(joinsFlow, entry.Parent);
         if (entry.Parent is null)
             caller?.SetCustomProperty(LastTurnProperty, handle.Turn);
@@ -196,10 +202,11 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
 
     private LockBusyException CreateBusyException(LockRequest request, Entry entry, string detail, Activity? caller)
     {
-        // A trace id would not identify the caller: all consumers of one request's messages share it.
-        var lastOfRequest = caller?.GetCustomProperty(LastTurnProperty) as Turn;
-        if (entry.TimedOut || Turn.OfCaller().Append(lastOfRequest).Any(turn => turn?.Excludes(this, request, entry.Owner) == true))
+        if (!entry.TimedOut && Turn.OfCaller().Any(turn => turn.Excludes(this, request, entry.Owner)))
             return LockBusyException.BehindCaller(request);
+        // A trace id would not identify the caller: all consumers of one request's messages share it.
+        if (entry.TimedOut || (caller?.GetCustomProperty(LastTurnProperty) as Turn)?.Excludes(this, request, entry.Owner) == true)
+            return LockBusyException.BehindParallelTask(request);
         var hasDetail = detail != "" && detail != Native.Text(Native.pawl_strerror(Native.EBUSY));
         return LockBusyException.For(request, hasDetail ? detail : null);
     }

@@ -235,6 +235,21 @@ public sealed class FailureReplyTests
         Assert.True(canceled);
     }
 
+    [Fact]
+    public async Task ADisconnectBeforeAJsonReplyLogsNoError()
+    {
+        using var disconnect = new CancellationTokenSource();
+        await using var app = await WebApp.StartAsync(configure: host => host.MapPost("json", async (CancellationToken ct) =>
+        {
+            await disconnect.CancelAsync();
+            await Canceled(ct);
+            return new Customer("1");
+        }).WithLock("k"));
+        await Assert.ThrowsAnyAsync<OperationCanceledException>(() => app.PostAsync("/json", ct: disconnect.Token));
+        await app.Host.StopAsync();
+        Assert.DoesNotContain(app.Log.Entries, entry => entry.Error is not null);
+    }
+
     private sealed class TeapotHandler : IExceptionHandler, IDeveloperPageExceptionFilter
     {
         public ValueTask<bool> TryHandleAsync(HttpContext http, Exception exception, CancellationToken ct)

@@ -44,10 +44,16 @@ public sealed class HostedServiceTests
     [Fact]
     public async Task AFailedStartLogsItsCauseAndFreesTheLock()
     {
-        await using var app = await StartAsync(services => services.AddLeaderService<BrokenService>("k"));
+        var stopped = false;
+        await using var app = await StartAsync(services => services.AddLeaderService<BrokenService>("k"), _ =>
+        {
+            stopped = true;
+            return Task.Delay(Timeout.Infinite);
+        });
         await Eventually(() => app.Log.Named("LeaderFailed").Any());
         Assert.Equal("the cause", app.Log.Named("LeaderFailed").First().Error?.Message);
         Assert.True(await app.Locks.CanEnter("k", Long));
+        Assert.True(stopped, "work that the start has begun must end");
     }
 
     [Fact]
@@ -145,11 +151,11 @@ public sealed class HostedServiceTests
             await RefusedAsync("needs a minimum hold", services => services.AddScheduledJob<Worker>("k", "@daily"), "zookeeper://127.0.0.1:1");
     }
 
-    private sealed class BrokenService : IHostedService, IDisposable
+    private sealed class BrokenService(Func<CancellationToken, Task> stop) : IHostedService, IDisposable
     {
         public Task StartAsync(CancellationToken ct) => throw new IOException("the cause");
 
-        public Task StopAsync(CancellationToken ct) => Task.Delay(Timeout.Infinite, ct);
+        public Task StopAsync(CancellationToken ct) => stop(ct);
 
         public void Dispose() => throw new NullReferenceException();
     }

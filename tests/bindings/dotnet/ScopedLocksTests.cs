@@ -164,14 +164,13 @@ public sealed class ScopedLocksTests : IDisposable
     public async Task OnlyAcquiringNeedsADeclaration()
     {
         await using var scope = services.CreateAsyncScope();
-        foreach (var container in new[] { scope.ServiceProvider, services })
-        {
-            var locks = container.GetRequiredService<IScopedLocks>();
-            locks.ThrowIfLost();
-            Assert.False(locks.LostToken.IsCancellationRequested);
+        var (unbound, root) = (scope.ServiceProvider.GetRequiredService<IScopedLocks>(), services.GetRequiredService<IScopedLocks>());
+        unbound.ThrowIfLost();
+        Assert.False(unbound.LostToken.IsCancellationRequested);
+        foreach (var locks in new[] { unbound, root })
             Assert.Contains("BindToScope", (await Assert.ThrowsAsync<InvalidOperationException>(() => locks.HoldAsync("k"))).Message);
-        }
-        Assert.Throws<InvalidOperationException>(services.GetRequiredService<IScopedLocks>().BindToScope);
+        Assert.Throws<InvalidOperationException>(root.BindToScope);
+        Assert.Throws<InvalidOperationException>(root.ThrowIfLost); // it would check nothing
         Assert.Equal("", await HeldAsync());
     }
 

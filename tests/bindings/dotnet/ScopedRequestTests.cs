@@ -56,7 +56,8 @@ public sealed class ScopedRequestTests
             await http.Locks.HoldAsync("k");
             await app.Locks.ForceReleaseAsync("k", immediately: true);
             await Canceled(ct);
-            canceled = Record.Exception(http.Locks.ThrowIfLost) is LockLostException;
+            canceled = Record.Exception(http.Locks.ThrowIfLost) is LockLostException
+                && Record.Exception(app.Host.Services.GetRequiredService<IScopedLocks>().ThrowIfLost) is LockLostException;
         };
         app.Work.Filter = async (_, next) => commits += await next() is null ? 1 : 0;
         app.Work.Middleware = async (_, next) =>
@@ -128,6 +129,7 @@ public sealed class ScopedRequestTests
             ("k", _ => app.Locks.AcquireAsync(new("k") { Reentrant = false }, Short).AsTask(), 500),
             ("k", inner => inner.Locks.HoldAsync("other", Short), 409),
             ("k", _ => app.Locks.AcquireAsync(new("k", "other"), Short).AsTask(), 409),
+            ("k", _ => Task.WhenAll(app.Locks.CanEnter(new("k", "other"), 5 * Short), app.Locks.AcquireAsync(new("k", "other"), Short).AsTask()), 409),
         ];
         foreach (var (held, acquire, status) in cases)
         {

@@ -116,7 +116,8 @@ internal sealed class PawlStartupFilter : IStartupFilter
     {
         var response = http.Response;
         var canHaveBody = response.StatusCode is >= 200 and not (204 or 304) && !HttpMethods.IsHead(http.Request.Method);
-        if (canHaveBody && response.BodyWriter is { CanGetUnflushedBytes: true, UnflushedBytes: 0 })
+        // After a disconnect, a serializer has written bytes that the server has dropped, but still counts.
+        if (canHaveBody && !http.RequestAborted.IsCancellationRequested && response.BodyWriter is { CanGetUnflushedBytes: true, UnflushedBytes: 0 })
             response.ContentLength ??= 0; // as the server would have set it
         return response.StartAsync();
     }

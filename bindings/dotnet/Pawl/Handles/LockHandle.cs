@@ -39,6 +39,9 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     /// <summary>True once the work that acquired the lock has returned, and only its scope keeps it.</summary>
     public bool OutlivesWork { get; set; }
 
+    /// <summary>True once the store has replied that it has released the lock.</summary>
+    public bool IsReleaseConfirmed { get; private set; }
+
     private string MaxHoldAdvice => OutlivesWork ? Log.LongScopeAdvice : Log.SlowWorkAdvice;
 
     public string Name { get; private set; } = request.NameArray[0];
@@ -358,6 +361,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             provider.ReportReleaseBeforeCommit(request);
         var call = NativeCall.Start(provider.Client.Pointer, pointer, StartRelease);
         var result = blocking ? call.Result : await call.ConfigureAwait(false);
+        IsReleaseConfirmed = result.Code >= Native.OK;
         if (Result.LossReason(result.Code) is { } reason)
             RecordLoss(reason);
         else if (result.Code is < 0 and not Native.ECLOSED)

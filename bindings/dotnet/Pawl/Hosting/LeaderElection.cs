@@ -14,6 +14,7 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
 
     private static readonly TimeSpan FirstDelay = TimeSpan.FromSeconds(1), LongestDelay = TimeSpan.FromSeconds(30);
     private static readonly TimeSpan FirstReportDelay = TimeSpan.FromSeconds(10), ReportInterval = TimeSpan.FromMinutes(1);
+    private static readonly TimeSpan FailedStartStopTimeout = TimeSpan.FromSeconds(5);
 
     [DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)]
     private readonly Type type = serviceType;
@@ -107,9 +108,7 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
         var runningWork = service is BackgroundService { ExecuteTask: { IsCompleted: false } work } ? work : Task.CompletedTask;
         try
         {
-            // After a failed start, StopAsync could wait forever for work that never began.
-            if (hasStarted)
-                await service.StopAsync(CancellationToken.None);
+            await (hasStarted ? service.StopAsync(CancellationToken.None) : StopAfterFailedStartAsync(service));
         }
         finally
         {
@@ -117,5 +116,17 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
             await stop.CancelAsync().ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
             await runningWork;
         }
+    }
+
+    /// <summary>A start that has failed halfway may have begun work, which must not continue without the lock.</summary>
+    /// <remarks>
+    /// But StopAsync may also wait forever for work that never began, so it gets a timeout. Its exception, typically from a
+    /// field that is still null, is only a consequence of the failure that has been logged.
+    /// </remarks>
+    private static async Task StopAfterFailedStartAsync(IHostedService service)
+    {
+        using var timeout = new CancellationTokenSource(FailedStartStopTimeout);
+        var token = timeout.Token;
+        await Task.Run(() => service.StopAsync(token)).WaitAsync(token).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
     }
 }

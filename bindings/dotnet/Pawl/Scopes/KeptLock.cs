@@ -41,7 +41,7 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
             var parent = Turn.FindInnermost() ?? Turn;
             parent.RefuseUpgrade(wait.Request);
             if (!await wait.EnterAsync(parent.Gate).ConfigureAwait(false))
-                throw LockBusyException.BehindCaller(wait.Request);
+                throw LockBusyException.BehindParallelTask(wait.Request);
             if (parent.Handle is not null)
                 return new(own!, parent);
             parent.Gate.Release();

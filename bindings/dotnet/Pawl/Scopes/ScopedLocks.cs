@@ -4,9 +4,11 @@ namespace Pawl;
 /// <remarks>Only acquiring needs a bound scope. Shared code, such as a check in SaveChanges, also runs where there are no locks.</remarks>
 internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeout, ScopeLifetime? lifetime) : IScopedLocks
 {
-    public CancellationToken LostToken => Unit?.LostToken ?? CancellationToken.None;
+    public CancellationToken LostToken => Unit.LostToken;
 
-    private UnitOfWork? Unit => lifetime?.Unit is { HasEnded: true } ? throw UnitOfWork.CreateEndedException() : lifetime?.Unit;
+    /// <summary>A singleton, such as an interceptor of SaveChanges, has no locks of its own. It checks those of the current request.</summary>
+    private UnitOfWork Unit => (lifetime?.Unit ?? UnitOfWork.CurrentRequest ?? Lifetime.Unit) is { HasEnded: false } unit
+        ? unit : throw UnitOfWork.CreateEndedException();
 
     private ScopeLifetime Lifetime => lifetime ?? throw new InvalidOperationException(
         "IScopedLocks was resolved outside a scope, as in a singleton, so pawl cannot know when its locks may end. Resolve it from"
@@ -14,10 +16,10 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
 
     public void BindToScope() => Lifetime.Bind();
 
-    public ILockHandle GetLock(string name) => Unit?.Find(provider, name)?.HandleFor(name)
+    public ILockHandle GetLock(string name) => Unit.Find(provider, name)?.HandleFor(name)
         ?? throw new InvalidOperationException($"The scope does not hold lock '{name}'. Call RunAndHoldAsync first.");
 
-    public void ThrowIfLost() => Unit?.ThrowIfLost();
+    public void ThrowIfLost() => Unit.ThrowIfLost();
 
     public Task RunAndHoldAsync(
         LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout, CancellationToken cancellationToken) =>
@@ -36,8 +38,8 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
     }
 
     private static InvalidOperationException CreateUnboundException(LockRequest request) => new(
-        $"Lock '{request}' was not acquired: this dependency-injection scope is not that of a request or a scheduled job, so pawl"
-        + " cannot know whether it outlasts the commit. Call IScopedLocks.BindToScope() in the code that creates the scope or commits"
+        $"Lock '{request}' was not acquired: pawl cannot know whether this dependency-injection scope outlasts the commit. Call"
+        + " scope.ServiceProvider.GetRequiredService<IScopedLocks>().BindToScope() in the code that creates the scope or commits"
         + " its work, never in a shared service. The scope must outlast the commit, and serve only one job or message. Call"
         + " ThrowIfLost() before the commit. If another scope commits, as with ABP's event handlers, use that scope's IScopedLocks.");
 

@@ -54,7 +54,7 @@ internal class UnitOfWork(UnitOfWork? outer)
     private Turn[] Turns => [.. LocksWithRequest.Where(held => held.IsReentrant).Select(held => held.Turn!)];
 
     public static ObjectDisposedException CreateEndedException() => new(nameof(IScopedLocks),
-        "Its request or scope has ended. Work that continues in the background needs a scope of its own.");
+        "The request or scope of these locks has ended. Work that continues in the background needs its own scope, and BindToScope().");
 
     /// <summary>Makes this the scope of the caller's flow.</summary>
     public void Enter() => Ambient.Value = this;
