@@ -93,6 +93,16 @@ def test_lock_covers_the_transaction_whichever_layer_commits(redis, table):
         )
 
 
+@pytest.mark.slow
+def test_ports_of_the_migration_guide_keep_their_behavior():
+    guide = Path(SOURCE, "docs/migration.md").read_text("utf-8")
+    tested = (HERE / "dotnet/MigrationPorts.cs").read_text("utf-8")
+    for example in re.findall(r"```csharp\n(.*?)```", guide, re.S):
+        assert [line for line in example.splitlines() if line not in tested] == []
+    with stores.create("postgresql") as server:
+        xunit("-explicit", "only", "-class", "MigrationPorts", DATABASE=npgsql_string(server))
+
+
 def test_declarations_match_the_headers(tmp_path):
     xunit(*scenario("WriteDeclarations"), OUTPUT=str(tmp_path / "facts"))
     facts = (tmp_path / "facts").read_text().splitlines()

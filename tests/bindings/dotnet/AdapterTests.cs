@@ -1,6 +1,7 @@
 using Medallion.Threading;
 using Medallion.Threading.Redis;
 using Microsoft.Extensions.DependencyInjection;
+using Pawl.DistributedLock;
 using StackExchange.Redis;
 
 /// <summary>The theories run on the real DistributedLock.Redis too, which shows that they state its rules.</summary>
@@ -118,6 +119,38 @@ public sealed class AdapterTests : IDisposable
         await services.GetRequiredService<ILockAdmin>().ForceReleaseAsync("k", immediately: true);
         await Canceled(held.HandleLostToken);
         await (await waiting.WaitAsync(Long)).DisposeAsync();
+    }
+
+    [Theory]
+    [InlineData("redis://{0}?recovery_period=10m", false)]
+    [InlineData("{0},abortConnect=false", true)]
+    [InlineData("valkey://{0}", true)]
+    [InlineData("redis+sentinel://{0}/primary", true)]
+    [InlineData("redis+cluster://{0}", true)]
+    public async Task UnavailableRedisCountsAsNotAcquiredAndIsLogged(string address, bool isDown)
+    {
+        if (isDown)
+            redis.Kill();
+        var log = new RecordingLogger();
+        using var locks = Connect(string.Format(address, redis.EndPoint), log);
+        var mutex = new PawlDistributedSynchronizationProvider(locks).CreateLock("k");
+        await Task.WhenAll(
+            Task.Run(() => Assert.Null(mutex.TryAcquire())),
+            Task.Run(async () => Assert.Null(await mutex.TryAcquireAsync())),
+            Assert.ThrowsAsync<TimeoutException>(async () => await mutex.AcquireAsync(Short)),
+            Assert.ThrowsAsync<LockStoreException>(() => locks.CanEnter("k")));
+        Assert.Equal(3, log.Named("NotAcquiredInOutage").Count());
+    }
+
+    [Theory]
+    [InlineData("redis://nobody:wrong@{0}")]
+    [InlineData("{0},defaultDatabase=99")]
+    public async Task AWrongAddressThrowsEvenInAnInfiniteWait(string address)
+    {
+        using var locks = Connect(string.Format(address, redis.EndPoint));
+        var mutex = new PawlDistributedSynchronizationProvider(locks).CreateLock("k");
+        await Assert.ThrowsAsync<LockAccessDeniedException>(() => mutex.AcquireAsync().AsTask().WaitAsync(Long));
+        Assert.Throws<LockAccessDeniedException>(() => mutex.TryAcquire());
     }
 
     [Theory]
