@@ -45,7 +45,7 @@ class StoreError(Error):
 
 
 class AccessDenied(StoreError):
-    """The credentials are wrong or a permission is missing."""
+    """A permission is missing, or the credentials, the database or the TLS setting are wrong."""
 
 
 class UsageError(Error, ValueError):

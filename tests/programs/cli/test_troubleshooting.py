@@ -161,6 +161,18 @@ def test_high_latency():
             thread.join()
 
 
+def test_redis_shows_what_the_page_quotes(redis):
+    def shape(text):
+        return re.sub(r"\b[0-9a-f.]+\b", "N", re.sub(r"v2 \S+", "v2 HOST", text))
+
+    with held(redis, "--label", "checkout", "lock:order:1001"):
+        fields = [shape(field.decode()) for field in redis("HGETALL", "lock:order:1001")]
+    assert sorted(fields) == sorted(map(shape, re.findall(r'^\d\) "(.*)"$', PAGE, re.M)))
+    [counter] = redis("KEYS", "*")
+    assert f"> TTL {counter.decode()}\n" in PAGE
+    assert 86400 < redis("TTL", counter) <= 90000
+
+
 def test_manual_checks(redis):
     expect_output(redis, "Repeated request", "--symptom", "twice")
     done = pawl(redis, "doctor", "--production")
