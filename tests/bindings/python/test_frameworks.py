@@ -244,7 +244,15 @@ def test_django_holds_a_lock_until_atomic_requests_commits(redis, tmp_path):
 def test_celery_tasks_exclude_each_other(client, redis, pool):
     import celery
 
-    with celery.Celery(broker=f"redis+socket://{redis.socket}", set_as_current=False) as app:
+    def connect():
+        return celery.Celery(broker=f"redis+socket://{redis.socket}", set_as_current=False)
+
+    def is_idle():
+        with connect() as app:
+            active = app.control.inspect(limit=1, timeout=5).active()
+        return active and not any(active.values())
+
+    with connect() as app:
         for _ in range(12):
             app.send_task("increment", ["n"])
         app.send_task("finish_job", [client.lock("job", lease=600).acquire_detached().text])
@@ -268,6 +276,8 @@ def test_celery_tasks_exclude_each_other(client, redis, pool):
                 "all tasks",
                 120,
             )
+            if pool == "prefork":  # even without pawl, it can hang at a SIGTERM while tasks end
+                await_true(is_idle, "an idle worker", 120)
             worker.terminate()
             assert worker.wait(120) == 0
         finally:
