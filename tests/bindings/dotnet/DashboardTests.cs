@@ -1,4 +1,7 @@
+using System.Security.Claims;
+using System.Text.Json.Nodes;
 using Microsoft.AspNetCore.Builder;
+using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.DependencyInjection;
 
 /// <summary>Who can open the dashboard. tests/programs/dashboard checks what it shows.</summary>
@@ -26,8 +29,70 @@ public sealed class DashboardTests
             else if (choice != "nothing")
                 dashboard.RequireAuthorization(policy => policy.RequireAssertion(_ => choice == "admit"));
         }, environment: environment);
-        foreach (var path in new[] { "", "/", "/app.js", "/zh_CN.json", "/api/locks", "/api/doctor" })
+        foreach (var path in new[] { "", "/", "/app.js", "/zh_CN.json" })
+            Assert.Equal(200, (int)(await app.Client.GetAsync($"/locks{path}")).StatusCode);
+        foreach (var path in new[] { "/api/locks", "/api/doctor" })
             Assert.Equal(status, (int)(await app.Client.GetAsync($"/locks{path}")).StatusCode);
         Assert.Equal(405, (await app.PostAsync("/locks/api/locks")).Status);
     }
+
+    [Theory]
+    [InlineData("any user", "nothing", 403, 403)]
+    [InlineData("any user, as a policy", "nothing", 403, 403)]
+    [InlineData("any user", "operators", 403, 200)]
+    [InlineData("operators", "nothing", 403, 200)]
+    [InlineData("anonymous", "operators", 403, 403)]
+    [InlineData("nothing", "any user", 200, 200)]
+    public async Task AParentGroupDoesNotAdmitEveryCustomer(string parentRule, string ownRule, int customerStatus, int operatorStatus)
+    {
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(NewMemoryUrl()).AddAuthorization().AddAuthentication().AddBearerToken(),
+            host =>
+            {
+                host.MapGet("/token/{role}", (string role) => Results.SignIn(User(role)));
+                Apply(ownRule, Apply(parentRule, host.MapGroup("/shop")).MapPawlDashboard("/locks"));
+            });
+        Assert.Equal((customerStatus, operatorStatus), (await StatusFor("customer"), await StatusFor("operator")));
+
+        async Task<int> StatusFor(string role)
+        {
+            var token = (string?)JsonNode.Parse(await app.Client.GetStringAsync($"/token/{role}"))!["accessToken"];
+            app.Client.DefaultRequestHeaders.Authorization = new("Bearer", token);
+            return (int)(await app.Client.GetAsync("/shop/locks/api/locks")).StatusCode;
+        }
+    }
+
+    [Fact]
+    public async Task SigningInWithACookieLeadsBackToThePage()
+    {
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(NewMemoryUrl()).AddAuthorization().AddAuthentication().AddCookie(),
+            host =>
+            {
+                host.MapGet("/Account/Login", () => Results.SignIn(User("operator")));
+                Apply("operators", host.MapPawlDashboard("/locks"));
+            });
+        var page = await app.Client.GetAsync("/locks/api/sign-in");
+        Assert.Equal("/locks/", page.RequestMessage!.RequestUri!.AbsolutePath);
+    }
+
+    [Fact]
+    public async Task APatternSelectsTheLocks()
+    {
+        await using var app = await WebApp.StartAsync(configure: host => host.MapPawlDashboard("/locks", pattern: "order:*").AllowAnonymous());
+        await using var handle = await app.Locks.AcquireAsync(new("order:1", "cart:1"));
+        var listed = JsonNode.Parse(await app.Client.GetStringAsync("/locks/api/locks"))!["locks"]!.AsArray();
+        Assert.Equal("order:1", (string?)Assert.Single(listed)!["name"]);
+    }
+
+    private static ClaimsPrincipal User(string role) => new(new ClaimsIdentity([new(ClaimTypes.Role, role)], "test"));
+
+    private static T Apply<T>(string rule, T endpoints) where T : IEndpointConventionBuilder => rule switch
+    {
+        "anonymous" => endpoints.AllowAnonymous(),
+        "any user" => endpoints.RequireAuthorization(),
+        "any user, as a policy" => endpoints.RequireAuthorization(policy => policy.RequireAuthenticatedUser()),
+        "operators" => endpoints.RequireAuthorization(policy => policy.RequireRole("operator")),
+        _ => endpoints,
+    };
 }

@@ -12,8 +12,10 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from python_binding import ENVIRONMENT, PROGRAMS, is_free, pawl
 
+import sharding_proxy
 import stores
 from cases import BUILD, await_true
+from redis_format import write_lock_of_newer_format
 from stores.redis import RedisServer
 
 
@@ -30,6 +32,22 @@ def test_inspect_and_list_show_holders_and_waiters(client):
     assert (holder.owner, holder.token, holder.count) == (str(handle.owner), handle.token, 1)
     assert 0 < holder.remaining <= 30 and holder.pid == waiter.pid == os.getpid()
     assert (permits.mode, permits.limit) == ("semaphore", 3)
+
+
+def test_list_warns_of_locks_that_it_cannot_read(client, redis, caplog):
+    write_lock_of_newer_format(redis, "newer")
+    assert client.list_locks() == []
+    assert "1 locks have an unknown format" in caplog.text
+
+
+def test_list_warns_if_a_proxy_may_hide_shards(caplog):
+    with sharding_proxy.Redis() as store, pawl.Client(store.proxy.url) as client:
+        client.list_locks()
+        assert "incomplete" not in caplog.text
+        for shard in store.proxy.shards:
+            shard("ACL", "SETUSER", "default", "-info")
+        client.list_locks()
+    assert "cannot scan each shard" in caplog.text
 
 
 def test_diagnose_returns_the_report_of_the_doctor(client, redis):

@@ -164,6 +164,23 @@ def test_ls_of_many_locks(redis):
     assert len(rows(redis, "m:*")) == 10000
 
 
+def test_ls_reads_no_value_of_a_cache(redis):
+    """The entries have the fields that IDistributedCache writes."""
+
+    def reads_of_ls():
+        redis("CONFIG", "RESETSTAT")
+        assert rows(redis) == []
+        stats = str(redis("INFO", "commandstats"))
+        return dict(re.findall(r"cmdstat_(hm?get\w*|hscan|hvals):calls=(\d+)", stats))
+
+    without_cache = reads_of_ls()
+    for i in range(300):
+        redis("HSET", f"cache:{i}", "absexp", -1, "sldexp", -1, "data", "private")
+    assert reads_of_ls() == without_cache
+    pawl(redis, "acquire", "cache:lock", code=0)
+    assert [row["name"] for row in rows(redis)] == ["cache:lock"]
+
+
 def test_ls_handles_prefixes_and_unusual_names(redis):
     with contextlib.ExitStack() as stack:
         for name in ODD:

@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 import dotnet_sdk
+import sharding_proxy
 from browser import chromium
 from cases import BUILD
 from pawl_cli import environment, pawl
@@ -28,7 +29,7 @@ HOSTILE = "<img src=x onerror=alert(1)>\"'&#%s+订单"
 
 
 def until(condition):
-    deadline = time.monotonic() + 60
+    deadline = time.monotonic() + 180  # a scan is followed by a pause 20 times as long
     while not (value := condition()):
         assert time.monotonic() < deadline
         time.sleep(0.05)
@@ -75,6 +76,11 @@ class EmbeddedDashboard(Dashboard):
         command += [f"--ConnectionStrings:Redis={url}", f"--urls=http://127.0.0.1:{self.port}"]
         log, env = folder / "application.log", dotnet_sdk.ENVIRONMENT
         Member.__init__(self, command, log, lambda: self.get("/"), env, cwd=folder)
+
+
+on_both_servers = pytest.mark.parametrize(
+    "server", [Dashboard, pytest.param(EmbeddedDashboard, marks=pytest.mark.slow)]
+)
 
 
 @contextlib.contextmanager
@@ -153,7 +159,7 @@ def test_modes_queue_and_metrics(redis, tmp_path):
             jobs.enter_context(job(redis.url, *arguments)).stdout.readline()
         jobs.enter_context(job(redis.url, "doc", "writer"))
         until(lambda: board.api("locks?contended=1")["matched"] == 1)
-        cron, doc, pool = board.api("locks")["locks"]
+        doc, pool, cron = board.api("locks")["locks"]
         assert (cron["name"], cron["holders"][0]["state"]) == (r"cron\xff\n", "min-hold")
         assert (doc["mode"], len(doc["holders"])) == ("shared", 2)
         assert [(w["owner"][33:], w["mode"]) for w in doc["waiters"]] == [("writer", "exclusive")]
@@ -162,9 +168,28 @@ def test_modes_queue_and_metrics(redis, tmp_path):
         assert {
             "pawl_store_up 1",
             "pawl_store_locks 3",
-            "pawl_store_holders 4",
+            "pawl_store_holders 3",
             "pawl_store_waiters 1",
         } <= set(board.get("/metrics")[1].splitlines())
+
+
+@on_both_servers
+def test_waiters_come_first_and_leaders_and_minimum_holds_last(redis, tmp_path, server):
+    with job(redis.url, "finished", "job", "--min-hold=10m") as process:
+        process.communicate()
+    with server(tmp_path, redis.url) as board, contextlib.ExitStack() as jobs:
+        leader = ("relay", "leader", "--max-hold=none")
+        for arguments in (leader, ("quiet", "order"), ("contended", "order")):
+            jobs.enter_context(job(redis.url, *arguments)).stdout.readline()
+        jobs.enter_context(job(redis.url, *leader))
+        jobs.enter_context(job(redis.url, "contended", "order"))
+        until(lambda: board.api("locks")["totals"]["waiters"] == 2)
+        page = board.api("locks")
+        names = [lock["name"] for lock in page["locks"]]
+        assert names == ["contended", "quiet", "relay", "finished"]
+        assert (page["totals"]["holders"], page["totals"]["longest_hold_name"]) == (3, "quiet")
+        assert "relay" not in str(board.api("doctor"))
+        assert "no maximum hold time" not in pawl(redis, "doctor", "relay").out
 
 
 def test_stuck_holders_come_first_with_the_verdicts_of_ls(redis, tmp_path):
@@ -231,6 +256,16 @@ def test_locks_of_an_unknown_format_are_counted(redis, tmp_path):
     with Dashboard(tmp_path, redis.url) as board:
         assert board.api("locks")["n_unreadable"] == 1
         assert "\npawl_store_unreadable_locks 1\n" in board.get("/metrics")[1]
+
+
+@on_both_servers
+def test_list_says_that_a_proxy_may_hide_shards(tmp_path, server):
+    with sharding_proxy.Redis() as store:
+        for shard in store.proxy.shards:
+            shard("ACL", "SETUSER", "default", "-info")
+        with server(tmp_path, store.proxy.url) as board:
+            page = board.api("locks")
+    assert page["truncated"] and page["may_miss_shards"]
 
 
 def test_outage_is_an_error_without_the_password(tmp_path):
