@@ -107,7 +107,7 @@ enum pawl_class {
     X(EPROTOCOL, -55, UNAVAILABLE, "the server sent an invalid reply")                             \
     X(EAUTH, -70, DENIED, "the user name or password is wrong or missing")                         \
     X(ENOPERM, -72, DENIED, "a required command is disabled or not permitted")                     \
-    X(EADDRESS, -73, DENIED, "the address does not fit this server")                               \
+    X(EADDRESS, -73, DENIED, "the address or its TLS setup is wrong")                              \
     X(EINDETERMINATE, -90, INDETERMINATE, "no reply; the request may have been executed")          \
     X(EPARTIAL, -91, INDETERMINATE, "the request failed and may be partly executed")               \
     X(EBUSY, -100, NOT_HELD, "another owner holds the lock")                                       \

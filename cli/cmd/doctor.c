@@ -548,7 +548,8 @@ static const char *const questions[] = {
 
 static bool is_about_tls(int rc, const char *detail)
 {
-    bool names_tls = strstr(detail, "certificate") != NULL || strstr(detail, "SSL") != NULL;
+    bool names_tls = strstr(detail, "certificate") != NULL || strstr(detail, "SSL") != NULL ||
+                     strstr(detail, "_file=") != NULL;
 
     return rc == PAWL_ETLS || (rc == PAWL_EADDRESS && names_tls);
 }

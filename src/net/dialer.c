@@ -56,6 +56,10 @@ int pawli_dialer_error_rank(int code)
 
 static void record_error(struct pawli_dialer *dialer, int code, const char *reason)
 {
+    /* An address that has worked is not wrong. A certificate may be in rotation, or only a standby
+     * may be misconfigured while the primary restarts. Waiters must outlast that. */
+    if (code == PAWL_EADDRESS && *dialer->has_connected)
+        code = PAWL_ECONNECT;
     if (pawli_dialer_error_rank(code) < pawli_dialer_error_rank(dialer->error))
         return;
     dialer->error = code;
@@ -314,6 +318,7 @@ void pawli_dialer_accept(struct pawli_dialer *dialer)
     const char *reason;
 
     dialer->detail[0] = '\0';
+    *dialer->has_connected = true;
     dialer->is_slow = pawli_dialer_timed_out(dialer);
     if (dialer->lookup_used && pawli_resolve_addresses(dialer->lookup, &reason) != NULL) {
         pawli_resolve_free(dialer->last_good);

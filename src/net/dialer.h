@@ -32,7 +32,8 @@ struct pawli_dialer {
     const struct pawli_tls_config *tls; /* NULL: plain text. server_name defaults to the host. */
     int64_t timeout_ms;                 /* for one attempt, over all addresses */
     const struct pawl_client_options *opts; /* for pawli_dialer_reply_timeout_ms() */
-    const char *tls_hint;                   /* appended to the message if the peer ignores TLS */
+    bool *has_connected;  /* shared by the dialers of one store; set when one of them is accepted */
+    const char *tls_hint; /* appended to the message if the peer ignores TLS */
     const char *unreachable_hint; /* if set, appended to the message if the peer is not reached */
     const struct pawli_address *pinned; /* if set, the only address to try */
     /* If set, called when all addresses have failed. It may change the endpoint. If it returns

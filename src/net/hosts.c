@@ -107,6 +107,7 @@ void pawli_hosts_init(struct pawli_hosts *hosts, const struct pawli_dialer *dial
         *host = (struct pawli_host){ .dialer = *dialer, .hosts = hosts };
         host->dialer.endpoint = endpoints[i];
         host->dialer.opts = opts;
+        host->dialer.has_connected = &hosts->has_connected;
         host->dialer.done = on_dialed;
     }
 }

@@ -43,6 +43,7 @@ struct pawli_hosts {
     size_t n_failed;  /* in this round */
     int64_t share_ms; /* of the connect timeout, for each host */
     bool is_hurried;
+    bool has_connected;
     struct pawli_timer timer;
     char detail[256];
 };

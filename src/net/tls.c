@@ -2,6 +2,7 @@
 #include "net/tls.h"
 
 #include <limits.h>
+#include <errno.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdio.h>
@@ -92,13 +93,15 @@ static const char *openssl_error_text(char text[PAWLI_ERROR_TEXT_LEN])
     return reason != NULL ? reason : "unknown reason";
 }
 
+/* A wrong path is permanent. Other causes, such as a lack of file descriptors, may pass. */
 static int fail_file(struct pawli_stream *stream, const char *option, const char *file)
 {
+    int cause = ERR_SYSTEM_ERROR(ERR_peek_error()) ? ERR_GET_REASON(ERR_peek_error()) : 0;
     char text[PAWLI_ERROR_TEXT_LEN];
 
     snprintf(stream->reason, sizeof stream->reason, "%s=%.120s: %s", option, file,
              openssl_error_text(text));
-    return PAWL_ETLS;
+    return cause == ENOENT || cause == EACCES ? PAWL_EADDRESS : PAWL_ETLS;
 }
 
 /* The default callback prompts on the terminal, which would block lease renewal. */
@@ -126,7 +129,7 @@ static int load_key(struct pawli_stream *stream, SSL_CTX *ctx, const char *key)
         return fail_file(stream, "key_file", key);
     snprintf(stream->reason, sizeof stream->reason,
              "key_file=%.120s: keys with a passphrase are not supported", key);
-    return PAWL_ETLS;
+    return PAWL_EADDRESS;
 }
 
 static int load_files(struct pawli_stream *stream, SSL_CTX *ctx,
@@ -217,12 +220,14 @@ static int fail_ssl(struct pawli_stream *stream, int kind)
         const char *why = openssl_error_text(text);
         bool plain = !tls->ready && (strstr(why, "wrong version number") != NULL ||
                                      strstr(why, "packet length") != NULL);
+        bool refuses_client =
+            strstr(why, "alert certificate") != NULL || strstr(why, "alert unknown ca") != NULL;
 
         snprintf(stream->reason, sizeof stream->reason, "%s%s%s",
                  tls->ready ? "TLS: " : "TLS handshake: ", why,
                  plain ? " (if the port does not use TLS, use a non-TLS scheme such as redis://)"
                        : "");
-        return plain ? PAWL_EADDRESS : PAWL_ETLS;
+        return plain || refuses_client ? PAWL_EADDRESS : PAWL_ETLS;
     }
     snprintf(stream->reason, sizeof stream->reason, "%s",
              tls->ready ? "the server closed the connection"

@@ -34,7 +34,7 @@ static inline struct pawli_tls_config pawli_tls_config_of(const struct pawl_clie
 
 /* Starts TLS on a connected stream. Complete the handshake with pawli_stream_step(). Certificate
  * files are read on every call, so rotation takes effect on the next connection. Returns 0,
- * PAWL_ENOMEM, or PAWL_ETLS with @stream->reason set. Close the stream after an error. */
+ * PAWL_ENOMEM, or another error with @stream->reason set. Close the stream after an error. */
 int pawli_tls_start(struct pawli_stream *stream, const struct pawli_tls_config *config);
 
 /* Loads the system CA certificates ahead of the first connection, which would block the loop. */

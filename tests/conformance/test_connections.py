@@ -205,7 +205,7 @@ def test_wrong_certificate_is_refused(secure, actor, await_log, query):
     url, own, other = secure
     client = actor(url + query.format(own=own, other=other), "ready_ms=0")
     await_log("cannot connect: .*(certificate|ca_file)")
-    assert client.query("inspect", "k")[0] == ("PAWL_ETLS" if "missing" in query else "PAWL_EADDRESS")
+    assert client.query("inspect", "k")[0] == "PAWL_EADDRESS"
 
 
 def test_insecure_accepts_any_certificate_and_warns(secure, actor, await_log):

@@ -46,3 +46,13 @@ def test_server_that_is_starting_is_waited_for(name):
             assert not job.has_started(0.5)
             store.members[0].start()
             job.token()
+
+
+def test_address_that_has_worked_is_waited_for(actor, await_log):
+    with PostgreSQL() as server:
+        server.sql("CREATE DATABASE shop")
+        client = actor(server.url_of(server.primary(), database="shop"))
+        assert client.wait("ready").name == "PAWL_OK"
+        server.sql("DROP DATABASE shop WITH (FORCE)")  # as a restore from a backup does
+        await_log("cannot connect: .*shop.* does not exist")
+        assert client.query("inspect", "k")[0] == "PAWL_ECONNECT"

@@ -152,7 +152,7 @@ static void missing_file_is_named(void **state)
     opts = trusting(&p);
     opts.ca_file = "/nonexistent/ca.pem";
     client = open_only(p.server->tcp_url, &opts);
-    EXPECT_RESULT(outcome(client), PAWL_ETLS);
+    EXPECT_RESULT(outcome(client), PAWL_EADDRESS);
     assert_non_null(
         strstr(pawl_error_detail(), "ca_file=/nonexistent/ca.pem: No such file or directory"));
     pawl_client_close(client);
@@ -223,7 +223,7 @@ static void client_certificate_is_sent(void **state)
     EXPECT_RESULT(try_url(p.server->tcp_url, &opts), 0);
     snprintf(key, sizeof key, "%s", certs_path(p.folder, "locked.key"));
     client = open_only(p.server->tcp_url, &opts);
-    EXPECT_RESULT(outcome(client), PAWL_ETLS); /* without prompting */
+    EXPECT_RESULT(outcome(client), PAWL_EADDRESS); /* without prompting */
     assert_non_null(strstr(pawl_error_detail(), "keys with a passphrase"));
     pawl_client_close(client);
     fixture_stop(&p);

@@ -467,19 +467,16 @@ static void certificates_are_verified(void **state)
         const char *url;
         const char *ca_file;
         const char *server_name;
-        bool with_cert;
         const char *error; /* NULL: it connects */
         int result;
     } cases[] = {
-        { "rediss://localhost", ca, NULL, true, NULL, 0 },
-        { "rediss://127.0.0.1", ca, NULL, true, NULL, 0 },
-        { "rediss://localhost", NULL, NULL, true, "certificate is refused", PAWL_EADDRESS },
-        { "rediss://localhost", ca, "other.example", true, "ostname mismatch", PAWL_EADDRESS },
-        { "rediss://localhost", ca, "10.0.0.1", true, "IP address mismatch", PAWL_EADDRESS },
-        { "rediss://localhost", ca, ".example", true, "not a usable name", PAWL_ETLS },
-        { "rediss://localhost", ca, NULL, false, "certificate", PAWL_ETLS }, /* alert or reset */
-        { "rediss://localhost", "/nonexistent/ca", NULL, true, "ca_file=/nonexistent/ca",
-          PAWL_ETLS },
+        { "rediss://localhost", ca, NULL, NULL, 0 },
+        { "rediss://127.0.0.1", ca, NULL, NULL, 0 },
+        { "rediss://localhost", NULL, NULL, "certificate is refused", PAWL_EADDRESS },
+        { "rediss://localhost", ca, "other.example", "ostname mismatch", PAWL_EADDRESS },
+        { "rediss://localhost", ca, "10.0.0.1", "IP address mismatch", PAWL_EADDRESS },
+        { "rediss://localhost", ca, ".example", "not a usable name", PAWL_ETLS },
+        { "rediss://localhost", "/nonexistent/ca", NULL, "ca_file=/nonexistent/ca", PAWL_EADDRESS },
     };
 
     (void)state;
@@ -487,7 +484,7 @@ static void certificates_are_verified(void **state)
         fixture_reset();
         fx.opts.ca_file = cases[i].ca_file;
         fx.opts.server_name = cases[i].server_name;
-        open_tls(cases[i].url, cases[i].with_cert);
+        open_tls(cases[i].url, true);
         if (cases[i].error != NULL) {
             expect_state(cases[i].result, cases[i].error);
         } else {
@@ -496,6 +493,16 @@ static void certificates_are_verified(void **state)
             assert_int_equal(run(PAWLI_OP_RELEASE, ID1), 0);
         }
     }
+}
+
+static void tls_without_a_client_certificate_is_refused(void **state)
+{
+    (void)state;
+    fx.opts.flags = PAWL_TLS_INSECURE;
+    open_tls("rediss://localhost", false);
+    UNTIL(fx.n_states > 0);
+    assert_true(fx.state == PAWL_EADDRESS || fx.state == PAWL_ETLS); /* an alert, or a reset */
+    assert_contains(pawli_node_detail(fx.node), "certificate");
 }
 
 static void tls_unchecked_connects(void **state)
@@ -539,6 +546,7 @@ int main(void)
     };
     const struct CMUnitTest tls[] = {
         TEST(certificates_are_verified),
+        TEST(tls_without_a_client_certificate_is_refused),
         TEST(tls_unchecked_connects),
         TEST(plain_to_a_tls_port_hints),
     };

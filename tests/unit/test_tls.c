@@ -22,7 +22,7 @@ static void a_missing_file_leaves_no_error_behind(void **state)
 
     (void)state;
     pawli_stream_init(&stream);
-    assert_int_equal(pawli_tls_start(&stream, &config), PAWL_ETLS);
+    assert_int_equal(pawli_tls_start(&stream, &config), PAWL_EADDRESS);
     assert_non_null(strstr(stream.reason, "/none: No such file"));
     assert_int_equal(ERR_peek_error(), 0);
     pawli_stream_close(&stream, false);

@@ -621,6 +621,7 @@ void pawli_conn_init(struct pawli_conn *conn, struct pawli_conn_config *config,
         .tls = config->use_tls ? &config->tls : NULL,
         .timeout_ms = config->opts->connect_timeout_ms,
         .opts = config->opts,
+        .has_connected = &config->has_connected,
         .tls_hint = " (if the port does not use TLS, use redis:// or ssl=false)",
         .done = on_dialed,
     };

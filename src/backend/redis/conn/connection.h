@@ -55,6 +55,7 @@ struct pawli_conn_config {
     /* '~' and the client's channel. All nodes share it, because wait queues move between them. */
     char polling_name[PAWL_NAME_MAX];
     bool warned_of_eviction;
+    bool has_connected;
     uint64_t n_connects; /* of all pipelines, present and former */
     uint64_t n_commands;
 };
