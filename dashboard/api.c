@@ -20,9 +20,10 @@
 #include "support/log.h"
 
 #define REPORT_TTL_MS 60000
-/* A scan is followed by a pause this many times as long, so it takes under 5 % of a server's time.
- */
+/* The pause after a scan is this many times as long, so scans take under 5 % of the time. */
 #define PAUSE_FACTOR 20
+#define ASSUMED_SCAN_MS                                                                            \
+    750 /* stands for the scan before the first, and so limits the first pause */
 #define PAGE_DEFAULT 100
 #define PAGE_MAX 10000
 
@@ -139,7 +140,7 @@ static void cache_clear(struct cache *cache)
  * the page for minutes, just when an operator needs it. */
 static void update_pause(struct cache *cache)
 {
-    int64_t previous_ms = cache->good_duration_ms > 0 ? cache->good_duration_ms : INT64_MAX;
+    int64_t previous_ms = cache->good_duration_ms > 0 ? cache->good_duration_ms : ASSUMED_SCAN_MS;
 
     cache->pause_ms = PAUSE_FACTOR * MIN(cache->duration_ms, previous_ms);
     cache->good_duration_ms = MAX(cache->duration_ms, 1);

@@ -129,12 +129,13 @@ function showDoctor({ worst = "skipped", findings = [], message }) {
   const details = el("details", el("summary", t("Other checks (%s)", rest.length)), ...rest);
   details.open = $("doctor").querySelector("details")?.open;
   details.hidden = rest.length === 0;
+  patch($("health"), problems ? badge(worst, `${t("Store health")}: ${t(worst)}`) : "");
   patch($("doctor"), el("header", el("h2", t("Store health")), badge(worst)), ...items,
     message ? empty(message) : details);
 }
 
 function showProblem({ status, message, detail = "" }) {
-  patch($("status"), badge("fail", t("Offline")));
+  patch($("status"), [401, 403].includes(status) ? "" : badge("fail", t("Offline")));
   if (status === 401) return patch($("problem"), el("h2", t("The token is wrong")));
   if (status === 403) return patch($("problem"), el("h2", t("Access is denied")), el("p", t(message)));
   patch($("problem"),
@@ -213,7 +214,7 @@ $("previous").onclick = () => goTo(offset - PAGE_SIZE);
 $("next").onclick = () => goTo(offset + PAGE_SIZE);
 $("login").onsubmit = event => {
   event.preventDefault();
-  sessionStorage.token = $("token").value.trim();
+  sessionStorage.token = $("token").value.trim().replace(/^Bearer /, "");
   refresh();
 };
 window.onhashchange = () => refresh().then(() => $("detail").scrollIntoView({ block: "nearest" }));

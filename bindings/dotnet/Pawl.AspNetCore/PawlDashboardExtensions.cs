@@ -70,7 +70,7 @@ public static class PawlDashboardExtensions
             return own.Exists(item => item is IAllowAnonymous);
         return own.Exists(item => item is IAuthorizeData) || metadata.Any(item => item switch
         {
-            IAuthorizeData data => data.Policy is not null || data.Roles is not null,
+            IAuthorizeData data => !string.IsNullOrWhiteSpace(data.Policy) || !string.IsNullOrWhiteSpace(data.Roles),
             AuthorizationPolicy policy => policy.Requirements.Any(each => each is not DenyAnonymousAuthorizationRequirement),
             _ => false,
         });

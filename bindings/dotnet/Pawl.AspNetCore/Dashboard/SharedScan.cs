@@ -12,7 +12,8 @@ internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
     private readonly object sync = new();
     private Task<T>? latest;
     private long ended;
-    private TimeSpan pause, previousDuration = TimeSpan.MaxValue;
+    private TimeSpan pause;
+    private TimeSpan previousDuration = TimeSpan.FromMilliseconds(750); // limits the first pause
 
     public TimeSpan Age => Stopwatch.GetElapsedTime(Volatile.Read(ref ended));
 
