@@ -99,11 +99,14 @@ class Trial(contextlib.ExitStack):
         for server in self.victims:
             server.kill()
             self.timeline.enter(1, 0, server.spawn)
-        if self.store_name == "sentinel":
+        if self.store_name in ("sentinel", "redlock"):
             self.timeline.enter(1, 0, self.forget_earlier_starts)
 
     def forget_earlier_starts(self):
-        """A primary without persistence loses its minimum holds, so a late host can repeat a job."""
+        """A server without persistence loses its minimum holds, so a late host can repeat a job.
+
+        On Redlock, a contested lock may be on a bare majority, and nobody renews a released one.
+        """
         ledger = self.read_accounts().ledger
         self.may_repeat.update(entry.subject for entry in ledger if entry.kind == "started")
 
