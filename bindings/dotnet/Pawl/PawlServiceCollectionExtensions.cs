@@ -69,7 +69,7 @@ public static class PawlServiceCollectionExtensions
         if (Has<LockProvider>() && Has<ILockProvider>()) // a test host may have removed one, to replace it
         {
             throw new InvalidOperationException(key is null
-                ? "AddPawl was already called. For a second store, call AddKeyedPawl."
+                ? "AddPawl was already called, directly or by AddPawlDistributedLock. For a second store, call AddKeyedPawl."
                 : $"AddKeyedPawl was already called with the key '{key}'.");
         }
         var optionsName = key ?? Options.Options.DefaultName;
