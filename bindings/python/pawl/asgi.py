@@ -68,8 +68,9 @@ def _endpoints_below(node: Any) -> Iterator[Any]:
     yield getattr(node, "endpoint", node)
     routes = getattr(node, "routes", None)
     children = routes if routes and isinstance(routes, list) else [getattr(node, "app", None)]
-    for child in filter(None, children):
-        yield from _endpoints_below(child)
+    for child in children:
+        if child is not None:
+            yield from _endpoints_below(child)
 
 
 class _Response:

@@ -188,7 +188,9 @@ async def buy_at_once(app, buyers):
         requests = [http.get("/") for _ in range(buyers)]
         replies = await asyncio.gather(*requests, return_exceptions=True)
     assert anyio.to_thread.current_default_thread_limiter().total_tokens == 40
-    return collections.Counter(getattr(each, "status_code", type(each).__name__) for each in replies)
+    return collections.Counter(
+        getattr(each, "status_code", type(each).__name__) for each in replies
+    )
 
 
 @pytest.fixture(scope="module")

@@ -34,7 +34,9 @@ def test_split_vote_is_no_reason_to_skip(tmp_path):
     with Redlock(size=3) as store:
         for node in store.members:
             pawl(f"{node.url}?recovery_period=30s", "acquire", "--lease", "30s", "k", code=0)
-        with started(store, "run", "--on-busy", "skip", "k", "--", "touch", tmp_path / "ran") as run:
+        with started(
+            store, "run", "--on-busy", "skip", "k", "--", "touch", tmp_path / "ran"
+        ) as run:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 run.wait(3)
             for node in store.members:

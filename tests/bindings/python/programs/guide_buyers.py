@@ -56,7 +56,9 @@ assert sum(in_parallel(guide.sell, ["tea"] * 20)) == 5
 
 guide.Base.metadata.create_all(guide.engine)
 with guide.Session(guide.engine) as session, session.begin():
-    session.add_all([guide.User(id=1), guide.Item(sku="tea", stock=5), guide.Item(sku="cup", stock=5)])
+    session.add_all(
+        [guide.User(id=1), guide.Item(sku="tea", stock=5), guide.Item(sku="cup", stock=5)]
+    )
 with TestClient(guide.app) as http:
     for path in ("/buy/tea", "/flash-sale/cup"):
         assert sorted(in_parallel(order, [path] * 60)) == [200] * 5 + [410] * 55
