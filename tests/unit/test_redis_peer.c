@@ -469,6 +469,21 @@ static void slow_replies_do_not_make_a_server_near(void **state)
     assert_false(fx.node->pipeline.is_near);
 }
 
+static void late_reply_sets_the_window_to_its_safe_size(void **state)
+{
+    (void)state;
+    open_ready();
+    fx.opts.command_timeout_ms = 4500;
+    for (size_t window = 64; window <= 512; window *= 8) {
+        fx.node->pipeline.window = window;
+        send_acquire();
+        fx.call.req.call.sent_ns -= 1200 * MS;
+        reply(granted);
+        (void)await_result(&fx.call);
+        assert_int_equal(fx.node->pipeline.window, 450);
+    }
+}
+
 static void partly_written_request_was_not_executed(void **state)
 {
     static char value[16 * 1024 * 1024];
@@ -672,6 +687,7 @@ int main(void)
         TEST(lone_reader_does_not_wait_behind_other_requests),
         TEST(batch_waits_only_until_it_is_full),
         TEST(slow_replies_do_not_make_a_server_near),
+        TEST(late_reply_sets_the_window_to_its_safe_size),
         TEST(partly_written_request_was_not_executed),
         TEST(unwritten_request_was_not_executed),
         TEST(a_waiting_request_can_be_withdrawn),

@@ -20,8 +20,7 @@
 #define WINDOW_MIN 16
 #define WINDOW_INITIAL 64
 #define WINDOW_MAX 512
-/* A reply can also be late for reasons that a smaller window does not cure, and that window would
- * then starve the callers. So it keeps the calls that a server of this speed handles in time. */
+/* The longest time that a working server is assumed to need for one call. */
 #define SLOWEST_CALL_MS 10
 /* Bounds the time for which one command blocks the server. */
 #define BATCH_MAX 32
@@ -234,17 +233,31 @@ bool pawli_pipeline_withdraw(struct pawli_pipeline_call *call)
     return true;
 }
 
+int64_t pawli_pipeline_reply_time_ns(const struct pawli_pipeline *pipeline)
+{
+    int64_t waited_ns = pipeline->n_in_flight == 0
+                            ? 0
+                            : pawli_boot_ns() - call_of(pipeline->in_flight.next)->sent_ns;
+
+    return MAX(pipeline->round_trip_ns, waited_ns);
+}
+
 /* ---- Connection events ---- */
 
-static size_t smallest_window(const struct pawli_pipeline *pipeline)
+/* How many calls even the slowest server handles within the command timeout. */
+static size_t safe_window(const struct pawli_pipeline *pipeline)
 {
     int64_t n_calls = pipeline->conn.config->opts->command_timeout_ms / SLOWEST_CALL_MS;
 
     return (size_t)MIN(MAX(n_calls, WINDOW_MIN), WINDOW_MAX);
 }
 
-/* AIMD: grow a full window while the round trip is below 1/8 of the timeout. Above 1/4, halve it,
- * at most once per window of replies. */
+/* A full window grows by one call with each reply. It exceeds the safe size only while the round
+ * trip is below 1/8 of the timeout.
+ *
+ * A round trip above 1/4 of the timeout sets the window to the safe size, from above or below. If
+ * the server is slow, a larger window would cost the connection. If the network is slow, growing
+ * step by step would take longer than the callers wait. */
 static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
 {
     const struct pawli_conn_config *config = pipeline->conn.config;
@@ -254,14 +267,11 @@ static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
 
     pipeline->round_trip_ns = rtt_ns;
     pipeline->is_near |= rtt_ns < NEAR_RTT_NS;
-    pipeline->replies_since_shrink++;
-    if (rtt_ns > timeout_ns / 4 && pipeline->replies_since_shrink > window) {
-        pipeline->window = MAX(window / 2, smallest_window(pipeline));
-        pipeline->replies_since_shrink = 0;
-    } else if (window < (rtt_ns < timeout_ns / 8 ? WINDOW_MAX : smallest_window(pipeline)) &&
-               pipeline->n_in_flight >= window) {
+    if (rtt_ns > timeout_ns / 4)
+        pipeline->window = safe_window(pipeline);
+    else if (window < (rtt_ns < timeout_ns / 8 ? WINDOW_MAX : safe_window(pipeline)) &&
+             pipeline->n_in_flight >= window)
         pipeline->window++;
-    }
 }
 
 static int on_reply(struct pawli_conn *conn, const redisReply *reply)
@@ -310,7 +320,6 @@ static void on_state(struct pawli_conn *conn, int code)
     if (conn->state == PAWLI_CONN_READY) {
         pipeline->is_near = false;
         pipeline->window = WINDOW_INITIAL;
-        pipeline->replies_since_shrink = WINDOW_INITIAL;
         send_queued(pipeline, false);
     }
 }

@@ -65,7 +65,6 @@ struct pawli_pipeline {
     struct pawli_timer failure_timer;
     size_t n_in_flight;
     size_t window; /* limit of n_in_flight; 0 while disconnected */
-    size_t replies_since_shrink;
     bool held;
     bool is_near;          /* this connection has had a short round trip */
     int64_t round_trip_ns; /* of the last reply */
@@ -93,5 +92,8 @@ bool pawli_pipeline_withdraw(struct pawli_pipeline_call *call);
 void pawli_pipeline_resend(struct pawli_pipeline_call *call);
 /* For on_reply: passes the call to on_failure in the next loop iteration. */
 void pawli_pipeline_fail(struct pawli_pipeline_call *call, int code);
+
+/* The last round trip, or the age of the oldest call in flight if that is longer. */
+int64_t pawli_pipeline_reply_time_ns(const struct pawli_pipeline *pipeline);
 
 #endif

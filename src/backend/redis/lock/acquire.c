@@ -362,10 +362,9 @@ static bool must_confirm(const struct pawli_redis_hold *hold, int64_t sent_ns)
      * wait for them, but a heartbeat does. */
     if (pawli_redis_node_of(hold)->barrier.acks != 0)
         return true;
-    /* The state machine assumes that the grant lasts for the lease. A short maximum hold time ends
-     * it sooner, and without renewal the caller needs all of it. */
-    if ((base->flags & PAWL_NO_RENEW) != 0 ||
-        (base->max_lifetime_ms > 0 && base->max_lifetime_ms < base->lease_ms))
+    /* The lease of a handoff can count from up to 2 s before the notification. Without renewal,
+     * the caller would never get that time back. */
+    if ((base->flags & PAWL_NO_RENEW) != 0)
         return true;
     /* The grant may have expired while this machine was frozen. */
     return frozen_ns(hold, MAX(sent_ns, hold->fsm.ungranted_ns)) > 0;
