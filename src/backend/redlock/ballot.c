@@ -86,6 +86,8 @@ struct pawli_ballot {
     int64_t lease_ms;
     int64_t min_hold_ms;
     int64_t sent_ns;
+    size_t n_votes;      /* replies to the acquire, without errors */
+    int64_t majority_ns; /* when they became a majority, or 0 */
     int64_t give_up_ns;
     int64_t retry_ns;
     struct vote votes[];
@@ -252,6 +254,11 @@ static void on_write_reply(struct pawli_request *req)
     vote->present |= reply->code == 0 || reply->code == PAWL_ELOST_REVOKED || vote->tombstone;
     if (reply->token > quorum->last_token)
         quorum->last_token = reply->token;
+    if (req->vote.action != PAWLI_VOTE_RESTORE && !vote->voter->failing) {
+        pawli_voter_record_vote(vote->voter, ballot->sent_ns, ballot->majority_ns);
+        if (++ballot->n_votes == quorum->majority)
+            ballot->majority_ns = pawli_boot_ns();
+    }
 
     if (ballot->state == VOTING)
         ballot->events->voted(ballot->hold, vote->voter, reply);

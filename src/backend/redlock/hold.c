@@ -158,9 +158,11 @@ static const struct pawli_hold_events gate_events = {
     .finished = free_gate,
 };
 
+/* Every handoff waits for the node that has the queue. If that node is slow, so is the lock,
+ * although the other nodes are a majority. */
 static bool is_healthy(const struct pawli_voter *voter)
 {
-    return pawli_node_is_up(pawli_voter_node(voter)) && !voter->failing;
+    return pawli_node_is_up(pawli_voter_node(voter)) && !voter->failing && !pawli_voter_lags(voter);
 }
 
 /* Returns the first healthy node in an order that depends on the name, or NULL. */

@@ -8,6 +8,7 @@
 
 #include <pawl.h>
 
+#include "backend/redis/conn/pipeline.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/protocol/keys.h"
 #include "core/lock_name.h"
@@ -15,6 +16,42 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/map.h"
+
+/* A vote is late if it takes this much longer than one and a half round trips of the majority. */
+#define JITTER_NS PAWLI_NS_PER_MS
+/* A node lags once its late votes add up to this time, which a short delay on a busy machine does
+ * not reach. */
+#define LAG_LIMIT_NS (250 * PAWLI_NS_PER_MS)
+
+void pawli_voter_record_vote(struct pawli_voter *voter, int64_t sent_ns, int64_t majority_ns)
+{
+    int64_t now_ns = pawli_boot_ns();
+    int64_t due_ns = majority_ns + (majority_ns - sent_ns) / 2 + JITTER_NS;
+
+    if (majority_ns == 0 || now_ns <= due_ns)
+        voter->lag_ns -= voter->lag_ns / 4;
+    else /* one delay counts once, however many votes were in flight */
+        voter->lag_ns += now_ns - MAX(majority_ns, voter->voted_ns);
+    voter->lag_ns = MIN(voter->lag_ns, 4 * LAG_LIMIT_NS);
+    voter->voted_ns = now_ns;
+}
+
+static int64_t reply_time_ns(const struct pawli_voter *voter)
+{
+    return pawli_pipeline_reply_time_ns(&pawli_voter_node(voter)->pipeline);
+}
+
+bool pawli_voter_lags(const struct pawli_voter *voter)
+{
+    const struct pawli_quorum *quorum = voter->quorum;
+    int64_t much_faster_ns = (reply_time_ns(voter) - LAG_LIMIT_NS) / 2;
+    size_t n_much_faster = 0;
+
+    /* A node that hangs sends no votes, so its lag_ns does not grow. */
+    for (size_t i = 0; i < quorum->n_voters && much_faster_ns > 0; i++)
+        n_much_faster += reply_time_ns(&quorum->voters[i]) < much_faster_ns;
+    return voter->lag_ns >= LAG_LIMIT_NS || n_much_faster >= quorum->majority;
+}
 
 /* Nodes can fail in different ways. A permanent error of one misconfigured node would end a wait
  * that the other nodes could still serve, so temporary errors take precedence. */

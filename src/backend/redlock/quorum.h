@@ -30,8 +30,10 @@ struct pawli_voter {
     struct pawli_quorum *quorum;
     struct pawli_store_env env;
     struct pawli_redis_store *store;
-    const char *rejected;     /* why the server must not be in the URL, or NULL */
-    bool failing;             /* its last reply to an acquire was an error */
+    const char *rejected; /* why the server must not be in the URL, or NULL */
+    bool failing;         /* its last reply to an acquire was an error */
+    int64_t lag_ns;       /* these two: see pawli_voter_record_vote() */
+    int64_t voted_ns;
     size_t n_ballot_requests; /* writes and releases in flight */
     bool probing;
     struct pawli_request probe;
@@ -85,6 +87,12 @@ static inline struct pawli_node *pawli_voter_node(const struct pawli_voter *vote
 {
     return voter->store->topology->ops->primary(voter->store->topology, 0);
 }
+
+/* Records that a node has replied to an acquire that was sent at sent_ns. majority_ns is when a
+ * majority had replied to it, or 0 if that has not happened yet. */
+void pawli_voter_record_vote(struct pawli_voter *voter, int64_t sent_ns, int64_t majority_ns);
+/* Whether the node keeps replying later than a majority does, or has stopped replying. */
+bool pawli_voter_lags(const struct pawli_voter *voter);
 
 /* Counts a node's reply, at most once per node. Returns true if a majority has now given this
  * reply. Errors, and all replies of a rejected node, never form a majority. */

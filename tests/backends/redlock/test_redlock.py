@@ -41,6 +41,22 @@ def cycle(client, name):
     return token
 
 
+def test_waiter_leaves_the_queue_of_a_node_that_hangs(redlock, actor):
+    """The command timeout is a minute, so no request fails meanwhile."""
+
+    def with_queue(nodes):
+        return [node for node in nodes if node("KEYS", "k:*")]
+
+    client = actor(redlock.url)
+    client.hold("holder")
+    client.acq("first")
+    await_true(lambda: with_queue(redlock.members), "a queue")
+    hung = with_queue(redlock.members)[0]
+    hung.pause()
+    client.acq("second")
+    await_true(lambda: with_queue(set(redlock.members) - {hung}), "a queue on another node")
+
+
 def test_majority_is_counted_over_the_configured_nodes(redlock, actor):
     minority = actor(reaching(redlock, 0, 1, 2))
     redlock.members[2].kill()

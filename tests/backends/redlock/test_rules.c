@@ -911,6 +911,40 @@ CASE(waiter_leaves_the_gate_of_a_failing_node)
     assert_true(*queue_node() != '\0' && queue_node() != first);
 }
 
+/* Runs the next attempt of a queued waiter. Its first-choice node votes later than the others. */
+static void poll_with_delays(const struct lock *lock, int64_t majority_ms, int64_t extra_ms)
+{
+    advance_ms(1000);
+    advance_ms(majority_ms);
+    deliver(gate_order(lock) + 1);
+    advance_ms(extra_ms);
+    deliver_all();
+}
+
+CASE(waiter_leaves_the_queue_of_a_node_that_keeps_lagging)
+{
+    struct lock *lock;
+    const char *first;
+
+    occupy("abc");
+    lock = queue_at_gate(LEASE_MS);
+    first = queue_node();
+    for (int i = 0; i < 5; i++)
+        poll_with_delays(lock, 400, 100); /* all nodes are slow */
+    for (int i = 0; i < 3; i++)
+        poll_with_delays(lock, 0, 50);
+    assert_string_equal(queue_node(), first);
+    for (int i = 0; i < 5; i++)
+        poll_with_delays(lock, 0, 50);
+    assert_true(*queue_node() != '\0' && queue_node() != first);
+
+    for (int i = 0; i < 3; i++)
+        poll_with_delays(lock, 0, 0);
+    cancel(lock);
+    queue_at_gate(WAIT_MS);
+    assert_string_equal(queue_node(), first);
+}
+
 CASE(waiter_polls_without_a_gate_that_fails_or_that_its_owner_may_hold)
 {
     occupy("abc");
@@ -1319,6 +1353,7 @@ int main(void)
         TEST(stuck_gate_only_delays_a_waiter),
         TEST(waiter_contends_as_soon_as_it_gets_the_gate),
         TEST(waiter_leaves_the_gate_of_a_failing_node),
+        TEST(waiter_leaves_the_queue_of_a_node_that_keeps_lagging),
         TEST(waiter_polls_without_a_gate_that_fails_or_that_its_owner_may_hold),
         TEST(waiter_that_has_only_yielded_ends_as_a_try),
         TEST(queued_waiter_still_yields_in_its_last_attempt),
