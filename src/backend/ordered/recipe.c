@@ -310,6 +310,8 @@ static void fail_hold(struct hold *h, int result, const char *detail)
     h->state = WITHDRAWING;
     h->since_ns = pawli_boot_ns();
     h->expiry_ns = h->since_ns + h->base.lease_ms * PAWLI_NS_PER_MS;
+    if (h->contender->attempt.hold == h && h->contender->request.op == PAWLI_ORDERED_CREATE)
+        h->contender->request.is_obsolete = true;
     if (result == PAWL_EBUSY)
         detail = h->contender->view->front_has_ended ? h->contender->store->transport->ended_detail
                                                      : h->contender->view->front_foreign_detail;
@@ -1121,6 +1123,9 @@ static int64_t next_read_ns(const struct contender *c, const struct hold *h)
 {
     int64_t probe_ns = pawli_wait_probe_ns(h->base.deadline_ns, c->store->replied_ns);
 
+    /* In a crowd, hundreds of waiters time out together. If each of them read its entry although
+     * the store keeps replying to their clients, those reads would delay the holder's release. */
+    probe_ns = MAX(probe_ns, c->store->replied_ns + PAWLI_PROBE_NS);
     return entry_is_closed(c) ? MIN(probe_ns, c->attempt.sent_ns + CLOSED_POLL_NS) : probe_ns;
 }
 

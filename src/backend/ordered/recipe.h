@@ -84,6 +84,9 @@ struct pawli_ordered_request {
     int64_t lease_ms;
     bool renews;     /* the UPDATE renews a granted hold, so it cannot lead to a grant */
     bool holds_lock; /* waiters depend on this request. It can become true before done. */
+    /* Becomes true if the acquire of a CREATE ends before done. A transport that knows that the
+     * CREATE has not run may then drop it, and report PAWLI_ENTRY_CHANGED. */
+    bool is_obsolete;
     /* The wait timeout of the acquire that a CREATE queues or a REMOVE withdraws; otherwise 0. Near
      * that time the store may delete the entry, if it is unchanged and has never held the lock. */
     int64_t timeout_ns;
@@ -195,7 +198,7 @@ struct pawli_ordered_store {
     size_t reserved_bytes;                   /* by all contenders */
     struct pawli_list backlog, late_backlog; /* contenders that wait to send an acquire */
     struct pawli_timer backlog_timer;
-    int64_t replied_ns; /* when a contender's request last succeeded */
+    int64_t replied_ns; /* when a reply last showed that the store works */
     /* Since when requests get no reply, or the transport reports an error. Otherwise 0. */
     int64_t silent_since_ns;
     bool closing;

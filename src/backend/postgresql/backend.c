@@ -196,6 +196,10 @@ static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_reques
         return request->op == PAWLI_ORDERED_UPDATE || request->op == PAWLI_ORDERED_REMOVE
                    ? PAWLI_ENTRY_CHANGED
                    : PAWL_EPARTIAL;
+    /* While a crowd keeps the name's advisory lock busy, only a peek succeeds. It shows that the
+     * server replies, so the waiters need no reads of their own for that. */
+    if (request->only_holders)
+        store->ordered.replied_ns = pawli_boot_ns();
     remember_queue(store, name, reply->min_token);
     for (size_t i = 0; reply->status == PAWLI_PG_DELETED && i < reply->n_entries; i++)
         pawli_ordered_entry_granted(&store->ordered, name->text, name->len, &reply->entries[i]);
@@ -289,7 +293,10 @@ static bool is_urgent(const struct pawli_ordered_request *request)
 }
 
 /* The requests for a busy name keep their order, and go behind those for other names. They are sent
- * together when the backoff ends, or when one of them is urgent. */
+ * together when the backoff ends, or when one of them is urgent.
+ *
+ * A waiter can time out before its entry was created. If that request were still repeated, an
+ * overloaded server would spend its time on adding and removing entries that nobody waits for. */
 static void sort_deferred(struct pawli_pg_store *store)
 {
     bool is_due = !pawli_timer_is_set(&store->retry_timer);
@@ -300,8 +307,14 @@ static void sort_deferred(struct pawli_pg_store *store)
             pawli_list_append(&store->deferred, &request->link);
         }
     }
-    FOR_EACH (struct pawli_ordered_request, request, &store->deferred, link)
-        is_due |= is_urgent(request);
+    FOR_EACH_SAFE (struct pawli_ordered_request, request, &store->deferred, link) {
+        if (request->is_obsolete) {
+            pawli_list_remove(&request->link);
+            request->done(request, PAWLI_ENTRY_CHANGED, NULL);
+        } else {
+            is_due |= is_urgent(request);
+        }
+    }
     if (is_due)
         pawli_list_splice(&store->queued, &store->deferred);
 }

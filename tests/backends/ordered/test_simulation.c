@@ -771,6 +771,27 @@ static void wait_timeout_does_not_interrupt_the_write_after_a_handoff(void **sta
     stop();
 }
 
+static void waiters_that_time_out_together_share_a_recent_reply(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    (void)enqueue(0, NULL);
+    int64_t deadline_ns = world.now_ns + 700 * MS;
+    for (int i = 0; i < 8; i++) {
+        struct job *waiter = job_new(1, 0, 20000 * MS);
+
+        waiter->hold.deadline_ns = deadline_ns;
+        job_start(waiter);
+    }
+    run_until(deadline_ns - 600 * MS);
+    int64_t replied_ns = world.clients[1].store.replied_ns;
+    run_until(deadline_ns - 300 * MS);
+    assert_int_equal(world.clients[1].store.replied_ns, replied_ns);
+    run_until(deadline_ns - MS); /* by now that reply is too old */
+    assert_true(world.clients[1].store.replied_ns > replied_ns);
+    stop();
+}
+
 static void wait_that_times_out_during_the_owners_minimum_hold_is_finished(void **state)
 {
     (void)state;
@@ -1278,6 +1299,7 @@ int main(void)
         cmocka_unit_test(cost_of_a_grant_does_not_grow_with_the_queue),
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
         cmocka_unit_test(overloaded_lock_keeps_serving),
+        cmocka_unit_test(waiters_that_time_out_together_share_a_recent_reply),
         cmocka_unit_test(timeouts_that_are_errors_keep_the_stores_queue_short),
         cmocka_unit_test(crowd_on_a_slow_store_times_out_as_busy),
     };

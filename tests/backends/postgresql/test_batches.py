@@ -94,6 +94,32 @@ def test_backoff_is_no_outage_for_a_crowd_that_has_seen_the_lock_busy(server, ac
     assert_mostly_busy(client, crowd)
 
 
+class RecordingProxy(Proxy):
+    requests = b""
+
+    def change(self, _number, to_server, data):
+        if to_server:
+            self.requests += data
+        return data
+
+
+def test_refused_create_is_not_repeated_after_its_waiter_has_left(server, actor, connect):
+    with RecordingProxy(server.port) as proxy:
+        client = actor(server.url_of(proxy) + PATIENT + "&sslmode=disable")
+        client.hold("first", key="other")
+        blocker = connect(server.url)
+        blocker.execute(f"SELECT pawl.lock_names(ARRAY[{request('list')}])")
+        proxy.requests = b""
+        client.acq("gone")
+        await_true(lambda: b"(create," in proxy.requests, "the first attempt")
+        assert client.cancel("gone") == "PAWL_ECANCELED"
+        client.hold("second", key="free")  # No earlier batch is running after this.
+        proxy.requests = b""
+        blocker.connection.commit()
+        assert client.acquire("next") == "PAWL_OK"
+        assert b"(remove," not in proxy.requests
+
+
 def test_dead_rows_are_read_only_once(server, actor, connect):
     """An old snapshot, as during pg_dump, keeps deleted rows in the index."""
     n_dead, n_locks = 100000, 50
