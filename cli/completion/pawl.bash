@@ -3,6 +3,7 @@
 
 # Completes lock names. Bash splits words at ':', so only the part after the last ':' is returned.
 # Names with JSON escapes that cannot be decoded in this locale are skipped.
+# The shell is frozen meanwhile, so a slow or silent store gives no names.
 _pawl_names()
 {
     local line=${COMP_LINE:0:COMP_POINT} typed before name
@@ -14,7 +15,7 @@ _pawl_names()
     while IFS= read -r name; do
         printf -v name %b "$name"
         [[ $name != "$typed"* || $name == *\\* ]] || COMPREPLY+=("$(printf '%q' "${name#"$before"}")")
-    done < <(pawl ls --json --connect-timeout 200ms 2>/dev/null |
+    done < <(timeout --foreground 1.5 pawl ls --json 2>/dev/null |
         grep -oE '"name":"([^"\\]|\\u(00[A-F]|0[1-9A-F].|[13-9A-C]..|FF[0-9A-E]).)*"' |
         cut -d '"' -f 4)
 }

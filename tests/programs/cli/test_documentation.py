@@ -5,6 +5,7 @@ import json
 import os
 import re
 import shutil
+import socket
 import subprocess
 import sys
 import unittest
@@ -106,6 +107,15 @@ def complete(line):
     return subprocess.run(
         ["bash", "-c", script], text=True, stdout=subprocess.PIPE, check=True, env=env
     ).stdout.split()
+
+
+def test_completion_gives_up_on_a_silent_store():
+    script = f'source "{SOURCE}/cli/completion/pawl.bash"; _pawl_names'
+    env = environment(None)
+    env["PATH"] = os.path.join(BUILD, "bin") + ":" + env["PATH"]
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        env["PAWL_URL"] = f"redis://127.0.0.1:{silent.getsockname()[1]}?command_timeout=60s"
+        subprocess.run(["bash", "-c", script], env=env, check=True, timeout=30)
 
 
 def test_bash_completion():
