@@ -42,7 +42,7 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
 {
     const struct pawli_backend *backend = pawli_backend_for(url);
     struct pawl_client_options all;
-    bool has_default_timeout;
+    struct pawli_default_timeouts is_default;
     int rc = pawli_client_options_copy(opts, &all);
 
     if (rc < 0)
@@ -53,7 +53,8 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
                           "on Windows; otherwise enable the Meson option of that name",
                           url->scheme->name);
     rc = pawli_url_apply_options(url, &all);
-    has_default_timeout = all.command_timeout_ms == 0;
+    is_default.command_timeout = all.command_timeout_ms == 0;
+    is_default.release_timeout = all.release_timeout_ms == 0;
     if (rc == 0)
         rc = pawli_client_options_resolve(&all);
     if (rc == 0 && all.prefix != NULL)
@@ -62,7 +63,7 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
         return rc;
     if (all.name == NULL)
         all.name = pawli_program_name();
-    return pawli_client_start(backend, url, &all, has_default_timeout, ret_client);
+    return pawli_client_start(backend, url, &all, is_default, ret_client);
 }
 
 int pawl_client_open(const char *url, const struct pawl_client_options *opts,

@@ -57,6 +57,10 @@ struct pawli_store_env {
     /* The store became usable (0), or a connection or an attempt at one has failed. With 0, failed
      * renewals are retried. */
     void (*state)(void *arg, int result, const char *detail);
+    /* A server has replied to one step of a login. The search for that server began at began_ns.
+     * The engine may postpone the deadlines of pending acquires, so a store that calls this must
+     * not keep copies of them. */
+    void (*login_progress)(void *arg, int64_t began_ns);
     /* Renews all leases at once, after a failover or a step of the store's clock. If they may have
      * ended early, `doubt` is a static text with the reason, and they report PAWL_EUNCONFIRMED
      * until they are renewed. It is NULL if a recovery period protects their deadlines. */

@@ -354,6 +354,7 @@ static void on_wait_timeout(struct pawli_timer *timer)
     int result;
 
     if (!found_busy(waiter) && pawli_boot_ns() < waiter->hold->attempt_until_ns) {
+        pawli_list_remove(&waiter->overdue_link); /* a slow login can postpone the time again */
         pawli_list_append(&queue->overdue, &waiter->overdue_link);
         pawli_loop_timer_set(queue->client->loop, timer, waiter->hold->attempt_until_ns);
         schedule(queue);

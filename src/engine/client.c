@@ -161,6 +161,11 @@ static void on_store_state(void *arg, int result, const char *detail)
         pawli_loop_timer_set(client->loop, &ready->timer, 0);
 }
 
+static void on_login_progress(void *arg, int64_t began_ns)
+{
+    pawli_handles_allow_for_login(arg, began_ns);
+}
+
 static void on_store_revalidate(void *arg, const char *doubt, int64_t clock_step_ms)
 {
     if (doubt != NULL)
@@ -187,7 +192,7 @@ static void on_flush(void *arg)
 {
     struct pawl_client *client = arg;
 
-    (void)pawli_client_record_turn(client);
+    (void)pawli_client_record_iteration(client);
     pawli_leases_send_renewals(client);
     if (client->backend->flush != NULL)
         client->backend->flush(client->store);
@@ -251,6 +256,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
                                             .freeze = &client->freeze,
                                             .search_ms = pawli_client_search_ms(client),
                                             .state = on_store_state,
+                                            .login_progress = on_login_progress,
                                             .revalidate = on_store_revalidate,
                                             .log = on_store_log,
                                             .arg = client };
@@ -302,8 +308,8 @@ static int start_engine(struct pawl_client *client)
 }
 
 int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *url,
-                       const struct pawl_client_options *opts, bool has_default_timeout,
-                       struct pawl_client **ret_client)
+                       const struct pawl_client_options *opts,
+                       struct pawli_default_timeouts is_default, struct pawl_client **ret_client)
 {
     struct pawl_client *client;
     int rc = pawli_client_new(opts, &client);
@@ -311,7 +317,7 @@ int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *ur
     if (rc < 0)
         return rc;
     client->backend = backend;
-    client->has_default_timeout = has_default_timeout;
+    client->is_default = is_default;
     if (opts->log != NULL && pawli_callback_thread_start(&client->logger.thread) < 0)
         rc = pawli_fail(PAWL_ESYSTEM, "a thread could not be started");
     if (rc == 0)

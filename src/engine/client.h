@@ -14,8 +14,8 @@
 
 /* Copies the validated options, opens the store and starts the threads. Sets the error detail. */
 int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *url,
-                       const struct pawl_client_options *opts, bool has_default_timeout,
-                       struct pawl_client **ret_client);
+                       const struct pawl_client_options *opts,
+                       struct pawli_default_timeouts is_default, struct pawl_client **ret_client);
 /* Implements pawl_client_close(), after client->closed was set. */
 void pawli_client_stop(struct pawl_client *client, bool detach);
 /* Implements pawl_client_ready(). */

@@ -8,6 +8,8 @@
 
 #include <pawl.h>
 
+#include "backend/backend.h"
+#include "core/lock_name.h"
 #include "core/result.h"
 #include "net/loop.h"
 #include "platform/libc.h"
@@ -23,7 +25,7 @@
  * slow store it would never succeed without these. */
 #define FURTHER_ROUND_TRIPS 3
 #define SLOW_ROUND_TRIP_MS 1000
-#define LATE_TURN_MS 1000 /* how late a timer may fire on a busy machine */
+#define LATE_TIMER_MS 1000 /* how late a timer may fire on a busy machine */
 
 /* Replaces a string by a copy. Returns false, and leaves NULL, if there is no memory. */
 static bool copy_option(const char **text, bool is_path)
@@ -164,14 +166,28 @@ int64_t pawli_client_request_deadline_ns(const struct pawl_client *client)
     return pawli_after_ns(pawli_client_request_ms(client));
 }
 
-int64_t pawli_client_record_turn(struct pawl_client *client)
+int64_t pawli_client_record_iteration(struct pawl_client *client)
 {
     int64_t now_ns = pawli_boot_ns();
 
-    if (now_ns - client->next_turn_ns > LATE_TURN_MS * PAWLI_NS_PER_MS)
+    if (now_ns - client->next_iteration_ns > LATE_TIMER_MS * PAWLI_NS_PER_MS)
         client->awake_since_ns = now_ns;
-    client->next_turn_ns = MAX(now_ns, pawli_loop_next_timer_ns(client->loop));
+    client->next_iteration_ns = MAX(now_ns, pawli_loop_next_timer_ns(client->loop));
     return client->awake_since_ns;
+}
+
+struct pawli_outage pawli_client_outage(struct pawl_client *client, const struct pawli_name *name)
+{
+    struct pawli_outage outage = client->backend->outage(client->store, name);
+
+    /* The store may have come back while this process was paused. A process that runs only during
+     * its requests would then fail each of them before it has had the time to reconnect. */
+    if (outage.error != 0) {
+        int64_t resumed_ns = pawli_client_record_iteration(client);
+
+        outage.since_ns = MAX(outage.since_ns, resumed_ns);
+    }
+    return outage;
 }
 
 void pawli_client_post(struct pawl_client *client, struct pawli_task *task)

@@ -14,6 +14,7 @@
 #include "backend/backend.h"
 #include "backend/credentials.h"
 #include "backend/freeze.h"
+#include "core/lock_name.h"
 #include "net/loop.h"
 #include "platform/platform.h"
 #include "runtime/callback_thread.h"
@@ -21,6 +22,7 @@
 #include "runtime/stats.h"
 #include "util/list.h"
 #include "util/map.h"
+#include "util/timers.h"
 
 /* One public call in progress: see engine/operation.h. */
 struct pawli_operation {
@@ -65,6 +67,12 @@ struct pawli_completions {
     uint64_t last_id;
 };
 
+/* Which timeouts the application has not set. The engine may shorten only those. */
+struct pawli_default_timeouts {
+    bool command_timeout;
+    bool release_timeout;
+};
+
 struct pawl_client {
     atomic_uint refs;
     unsigned generation;             /* see pawli_fork_watch() */
@@ -72,7 +80,7 @@ struct pawl_client {
     char holder_info[128];
     char fixed_holder_info[128 + sizeof PAWLI_FIXED_LEASE];
     int64_t reply_timeout_ms; /* from the URL, or 0 */
-    bool has_default_timeout; /* the application has not set command_timeout */
+    struct pawli_default_timeouts is_default;
     bool uses_tls;
     bool is_local; /* the store is on this host */
     const struct pawli_backend *backend;
@@ -103,11 +111,12 @@ struct pawl_client {
     int64_t opened_ns;                     /* these three: see record_start_error() in client.c */
     int64_t first_error_ns;
     bool may_be_slow;
-    bool draining; /* close_op waits for active_parts to become empty */
-    bool stopped;  /* the store is closed and must not be called */
+    struct pawli_timer close_timer; /* ends close_op early if the store is down */
+    bool draining;                  /* close_op waits for active_parts to become empty */
+    bool stopped;                   /* the store is closed and must not be called */
     struct pawli_credentials credentials;
     struct pawli_freeze freeze;
-    int64_t next_turn_ns; /* these two: see pawli_client_record_turn() */
+    int64_t next_iteration_ns; /* these two: see pawli_client_record_iteration() */
     int64_t awake_since_ns;
     struct pawli_list active_parts; /* parts whose hold is deferred, or unfinished in the backend */
     struct pawli_map local_queues;  /* by name; see engine/admission.h */
@@ -137,9 +146,12 @@ int64_t pawli_client_request_ms(const struct pawl_client *client);
 /* The deadline of such a request that starts now. */
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client);
 
-/* Records that the loop is running. Returns since when no timer has been so late that the process
- * must have been paused. */
-int64_t pawli_client_record_turn(struct pawl_client *client);
+/* Records an iteration of the loop. Returns when the process last resumed from a pause. A timer
+ * that fires over 1 s late counts as a pause. */
+int64_t pawli_client_record_iteration(struct pawl_client *client);
+
+/* The outage of the servers that this lock needs, if there is one. Loop only. */
+struct pawli_outage pawli_client_outage(struct pawl_client *client, const struct pawli_name *name);
 
 /* Runs a task on the loop. It always runs, but may find the client stopped. */
 void pawli_client_post(struct pawl_client *client, struct pawli_task *task);

@@ -30,6 +30,11 @@
 #include "util/random.h"
 #include "util/timers.h"
 
+/* How long a release or a close waits for a store that is down. That covers a quick restart or a
+ * planned failover. A store that is only slow reports no outage, and gets the release timeout. */
+#define OUTAGE_WAIT_MS 1000
+#define OUTAGE_CHECK_INTERVAL_MS 50
+
 static struct pawl_lock *handle_ref(struct pawl_lock *lock)
 {
     atomic_fetch_add_explicit(&lock->refs, 1, memory_order_relaxed);
@@ -96,6 +101,16 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
 }
 
 /* ---- Release ---- */
+
+/* Whether callers should stop waiting for the part's store. The time counts from the start of the
+ * outage, so that nested releases do not each wait again. */
+static bool is_store_down(const struct pawli_part *part)
+{
+    struct pawli_outage outage = pawli_client_outage(part->client, part->hold.name);
+
+    return outage.error != 0 && part->client->is_default.release_timeout &&
+           pawli_boot_ns() - outage.since_ns >= OUTAGE_WAIT_MS * PAWLI_NS_PER_MS;
+}
 
 /* Close waits for as long as releases make progress, however many locks there are. */
 static void postpone_close(struct pawl_client *client)
@@ -242,10 +257,14 @@ static void release_part(struct pawli_part *part, bool caller_waiting)
     }
 }
 
-/* The caller stops waiting. The backend keeps retrying. */
-static void on_release_timeout(struct pawli_timer *timer)
+static bool awaits_release(const struct pawl_lock *lock, const struct pawli_part *stored)
 {
-    struct pawl_lock *lock = PAWLI_CONTAINER(timer, struct pawl_lock, release.timer);
+    return stored->release.pending && stored->handle == lock;
+}
+
+/* The caller stops waiting. The backend keeps retrying. */
+static void report_unconfirmed_release(struct pawl_lock *lock)
+{
     const struct pawli_part *late = lock->parts[0];
     char detail[PAWLI_DETAIL_LEN];
     int64_t left_ns;
@@ -254,7 +273,7 @@ static void on_release_timeout(struct pawli_timer *timer)
     for (size_t i = 0; i < lock->n_parts; i++) {
         struct pawli_part *stored = lock->parts[i]->stored;
 
-        if (stored->release.pending && stored->handle == lock) {
+        if (awaits_release(lock, stored)) {
             stored->release.caller_waiting = false;
             late = stored;
         }
@@ -268,6 +287,31 @@ static void on_release_timeout(struct pawli_timer *timer)
     report_release(lock, pawl_is_lost(lock->release.result) ? lock->release.result : error, detail);
 }
 
+/* On Cluster, a shard that is down does not end the wait for the names on other shards. */
+static bool can_confirm_release(const struct pawl_lock *lock)
+{
+    for (size_t i = 0; i < lock->n_parts; i++)
+        if (awaits_release(lock, lock->parts[i]->stored) && !is_store_down(lock->parts[i]))
+            return true;
+    return false;
+}
+
+static void schedule_release_check(struct pawl_lock *lock, int64_t at_ns)
+{
+    pawli_loop_timer_set(lock->client->loop, &lock->release.timer,
+                         MIN(at_ns, lock->release.deadline_ns));
+}
+
+static void on_release_timer(struct pawli_timer *timer)
+{
+    struct pawl_lock *lock = PAWLI_CONTAINER(timer, struct pawl_lock, release.timer);
+
+    if (pawli_boot_ns() < lock->release.deadline_ns && can_confirm_release(lock))
+        schedule_release_check(lock, pawli_after_ns(OUTAGE_CHECK_INTERVAL_MS));
+    else
+        report_unconfirmed_release(lock);
+}
+
 static void start_release(struct pawli_task *task)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, release_op.start);
@@ -276,9 +320,12 @@ static void start_release(struct pawli_task *task)
         lock->release_op.blocking || lock->release_op.deliver != NULL || lock->refusal.result != 0;
 
     handle_ref(lock);
-    if (caller_waiting)
-        pawli_loop_timer_set(client->loop, &lock->release.timer,
-                             pawli_after_ns(client->opts.release_timeout_ms));
+    if (caller_waiting) {
+        int64_t now_ns = pawli_boot_ns();
+
+        lock->release.deadline_ns = now_ns + client->opts.release_timeout_ms * PAWLI_NS_PER_MS;
+        schedule_release_check(lock, now_ns + OUTAGE_CHECK_INTERVAL_MS * PAWLI_NS_PER_MS);
+    }
     lock->release.n_pending = lock->n_granted;
     for (size_t i = 0; i < lock->n_parts; i++)
         if (is_held(lock->parts[i]))
@@ -507,19 +554,42 @@ static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
     pawli_operation_unref(&lock->acquire_op);
 }
 
+static void set_attempt_end(struct pawli_hold *hold, int64_t until_ns)
+{
+    hold->attempt_until_ns = until_ns;
+    if (hold->try_once)
+        hold->deadline_ns = until_ns;
+}
+
 /* Gives a hold the time of a try that starts at from_ns. */
 static void set_attempt_time(const struct pawl_client *client, struct pawli_hold *hold,
                              int64_t from_ns)
 {
     hold->search_until_ns = from_ns + pawli_client_search_ms(client) * PAWLI_NS_PER_MS;
-    hold->attempt_until_ns = from_ns + pawli_client_request_ms(client) * PAWLI_NS_PER_MS;
-    if (hold->try_once)
-        hold->deadline_ns = hold->attempt_until_ns;
+    set_attempt_end(hold, from_ns + pawli_client_request_ms(client) * PAWLI_NS_PER_MS);
 }
 
 int64_t pawli_part_result_by_ns(const struct pawli_part *part)
 {
     return MAX(part->hold.deadline_ns, part->hold.attempt_until_ns);
+}
+
+/* A login to PostgreSQL takes up to ten round trips, which on a slow server would use up the time
+ * of a try. After each reply, an acquire gets a command timeout and as long as the login has taken.
+ * A login that began after the acquire's search had ended does not count. Otherwise a server that
+ * fails after every login would keep the caller waiting for ever. */
+void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns)
+{
+    int64_t until_ns =
+        pawli_after_ns(client->opts.command_timeout_ms) + (pawli_boot_ns() - began_ns);
+
+    FOR_EACH (struct pawli_part, part, &client->active_parts, active_link) {
+        if (is_pending(part) && began_ns < part->hold.search_until_ns &&
+            until_ns > part->hold.attempt_until_ns) {
+            set_attempt_end(&part->hold, until_ns);
+            part->handle->acquire_op.deadline_ns = pawli_part_result_by_ns(part);
+        }
+    }
 }
 
 /* Call it at the first reply for a part. Returns how long that took. */
@@ -642,14 +712,10 @@ static const struct pawli_hold_events hold_events = {
 static bool apply_outage(struct pawli_part *part, const struct pawli_outage *outage)
 {
     struct pawli_hold *hold = &part->hold;
-    int64_t since_ns;
+    int64_t since_ns = outage->since_ns;
 
     if (outage->error == 0)
         return false;
-    /* The store may have come back while this process was paused. A process that runs only during
-     * its requests would then fail each of them before it has had the time to reconnect. */
-    since_ns = pawli_client_record_turn(part->client);
-    since_ns = MAX(since_ns, outage->since_ns);
     if (since_ns + pawli_client_search_ms(part->client) * PAWLI_NS_PER_MS < hold->search_until_ns)
         set_attempt_time(part->client, hold, since_ns);
     if (pawli_boot_ns() < hold->search_until_ns)
@@ -673,7 +739,7 @@ static bool must_defer(const struct pawli_part *part)
 static void defer_part(struct pawli_part *part)
 {
     struct pawl_client *client = part->client;
-    struct pawli_outage outage = client->backend->outage(client->store, part->hold.name);
+    struct pawli_outage outage = pawli_client_outage(client, part->hold.name);
     char name[PAWLI_PRINTABLE_LEN], detail[PAWLI_PRINTABLE_LEN + 128];
     int rc;
 
@@ -713,7 +779,7 @@ static void acquire_part(struct pawli_part *part)
         defer_part(part);
         return;
     }
-    outage = client->backend->outage(client->store, part->hold.name);
+    outage = pawli_client_outage(client, part->hold.name);
     if (apply_outage(part, &outage) && part->hold.try_once) {
         on_part_acquired(part, outage.error, outage.detail);
         return;
@@ -1100,7 +1166,7 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
     atomic_init(&lock->refs, 1);
     atomic_init(&lock->wakeup, PAWLI_NO_WAKEUP);
     lock->client = pawli_client_ref(client);
-    lock->release.timer.fire = on_release_timeout;
+    lock->release.timer.fire = on_release_timer;
     lock->acquire.restart_timer.fire = on_restart_timer;
     lock->acquire.started_ns = hold.started_ns;
     lock->acquire.max_hold_ms = opts->max_hold_ms;
@@ -1182,12 +1248,29 @@ static void end_for_close(struct pawli_part *part)
     pawli_part_unref(part);
 }
 
+static void on_close_timer(struct pawli_timer *timer)
+{
+    struct pawl_client *client = PAWLI_CONTAINER(timer, struct pawl_client, close_timer);
+
+    FOR_EACH (struct pawli_part, part, &client->active_parts, active_link) {
+        if (!is_store_down(part)) {
+            pawli_loop_timer_set(client->loop, timer, pawli_after_ns(OUTAGE_CHECK_INTERVAL_MS));
+            return;
+        }
+    }
+    (void)pawli_operation_finish(&client->close_op, 0, NULL);
+}
+
 void pawli_handles_drain(struct pawl_client *client)
 {
     /* Cancel first, so that no release hands its lock to a waiter of this client. */
     for_each_active(client, cancel_for_close);
     for_each_active(client, end_for_close);
     client->draining = true;
+    /* No release is retried after the close. So it waits even in an old outage, which may just have
+     * ended. */
+    client->close_timer.fire = on_close_timer;
+    pawli_loop_timer_set(client->loop, &client->close_timer, pawli_after_ns(OUTAGE_WAIT_MS));
     finish_close_if_drained(client);
 }
 
@@ -1199,5 +1282,6 @@ static void abandon_hold(struct pawli_part *part)
 
 void pawli_handles_abandon(struct pawl_client *client)
 {
+    pawli_loop_timer_clear(client->loop, &client->close_timer);
     for_each_active(client, abandon_hold);
 }

@@ -46,6 +46,7 @@ struct pawl_lock {
     struct {
         size_t n_pending;
         int result; /* the most serious result of any part */
+        int64_t deadline_ns;
         struct pawli_timer timer;
     } release;
     struct {
@@ -73,6 +74,8 @@ int pawli_handle_detach_alone(struct pawl_lock *lock);
 
 /* ---- Loop only ---- */
 
+/* Gives pending acquires time for the rest of a slow login, and for their requests after it. */
+void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns);
 /* Cancels all acquires, releases or detaches all handles, and then finishes client->close_op. */
 void pawli_handles_drain(struct pawl_client *client);
 /* Detaches the holds that are still granted, so that the store can be closed. */

@@ -282,7 +282,7 @@ static void fit_timeout(const struct pawli_lease *lease)
     int64_t least_ms = is_alone ? FITTED_TIMEOUT_MIN_MS : client->store_opts.command_timeout_ms;
     int64_t needed_ms = MAX(lease->fsm.lease_ms / 2, 2 * lease->round_trip_ns / PAWLI_NS_PER_MS);
 
-    if (client->has_default_timeout)
+    if (client->is_default.command_timeout)
         client->store_opts.command_timeout_ms =
             MIN(MAX(least_ms, needed_ms), client->opts.command_timeout_ms);
 }

@@ -117,6 +117,8 @@ void pawli_hosts_start(struct pawli_hosts *hosts)
     struct pawli_host *host = pawli_hosts_current(hosts);
 
     pawli_loop_timer_clear(host->dialer.loop, &hosts->timer);
+    if (hosts->n_failed == 0)
+        hosts->round_began_ns = pawli_boot_ns();
     host->was_reached = false;
     host->dialer.timeout_ms =
         hosts->is_hurried ? MIN(hosts->share_ms, HURRIED_TIMEOUT_MS) : hosts->share_ms;

@@ -40,8 +40,9 @@ struct pawli_hosts {
     } all[PAWLI_HOSTS_MAX];
     size_t n_hosts;
     size_t current;
-    size_t n_failed;  /* in this round */
-    int64_t share_ms; /* of the connect timeout, for each host */
+    size_t n_failed;        /* in this round */
+    int64_t round_began_ns; /* when the first host of this round was dialed */
+    int64_t share_ms;       /* of the connect timeout, for each host */
     bool is_hurried;
     bool has_connected;
     struct pawli_timer timer;

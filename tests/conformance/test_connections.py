@@ -105,19 +105,29 @@ class ForgetfulProxy(Proxy):
 
 
 @pytest.mark.slow
-def test_short_lease_outlasts_a_connection_that_dies_silently(server, actor):
+@pytest.mark.parametrize("lease_s, has_long_lease", [(6, False), (10, True)])
+def test_short_lease_outlasts_a_connection_that_dies_silently(
+    server, actor, lease_s, has_long_lease
+):
+    """Beside a long lease, the command timeout stays long. docs/overload.md advises 10 s for that."""
     with behind_proxies(server, ForgetfulProxy) as (url, proxies):
         client = actor(url)
-        granted = client.hold("a", key="short", lease=6000)
+        if has_long_lease:
+            client.hold("long", key="long")
+        granted = client.hold("a", key="short", lease=lease_s * 1000)
         for proxy in proxies:
             proxy.n_forgotten = len(proxy.pairs)
-        await_true(lambda: time.monotonic() > granted.at + 6, "the end of the first lease")
+        await_true(
+            lambda: time.monotonic() > granted.at + lease_s, "the end of the first lease", 30
+        )
         assert client.release("a") == "PAWL_OK"
 
 
 class SlowProxy(Proxy):
+    delay_s = 0.15
+
     def change(self, _number, to_server, data):
-        time.sleep(0 if to_server else 0.15)
+        time.sleep(0 if to_server else self.delay_s)
         return data
 
 
@@ -126,6 +136,44 @@ def test_server_that_is_slower_than_the_connect_timeout_is_reached(server, actor
         client = actor(url, "ready_ms=0", "connect_timeout_ms=100")
         assert client.acquire("a", key="slow") == "PAWL_OK"
         pawl(add_query(url, "connect_timeout=100ms"), "show", "slow", code=0)
+        assert client.release("a") == "PAWL_OK"
+
+
+@pytest.mark.slow
+def test_slow_login_does_not_use_up_the_time_of_the_first_acquires(actor):
+    """The login alone takes longer than a try may. Some of the callers wait inside the client."""
+    with stores.create("postgresql") as store, behind_proxies(store, SlowProxy) as (url, proxies):
+        try_lock(store, code=0)
+        for proxy in proxies:
+            proxy.delay_s = 1.5
+        client = actor(url, "ready_ms=0")
+        client.acq("try", key="a", wait=0)
+        client.send("line", "waiter", 20, "b", 30000, 100, -1)
+        assert client.got("try", limit=60).result == client.got("waiter0").result == "PAWL_OK"
+        assert client.got("waiter19").result == "PAWL_EBUSY"
+
+
+@pytest.mark.parametrize("name", each(SERVERS, fast=["redis"]))
+def test_releases_and_close_do_not_wait_for_a_store_that_is_down(name, actor):
+    """With this command timeout, each of them would wait for a minute on a slow store."""
+    with stores.create(name) as store:
+        client = actor(store.url, "command_timeout_ms=60000")
+        client.hold_many(3, lease=30000)
+        for member in store.members:
+            member.kill()
+        for hold in ("h0", "h1"):
+            client.send("rel", hold)
+            assert client.wait("rel", hold, limit=15).result != "PAWL_OK"
+        client.process.stdin.close()
+        assert client.process.wait(15) == 0
+
+
+def test_release_waits_for_a_slow_store(actor):
+    with stores.create("redis") as store, behind_proxies(store, SlowProxy) as (url, proxies):
+        client = actor(url, "command_timeout_ms=60000")
+        client.hold("a")
+        for proxy in proxies:
+            proxy.delay_s = 2
         assert client.release("a") == "PAWL_OK"
 
 

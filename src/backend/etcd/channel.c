@@ -255,6 +255,8 @@ static void continue_handshake(struct pawli_etcd *etcd, struct pawli_rpc *rpc, i
     bool was_password = rpc->call.method == &authenticate;
     bool responsive = result == 0 || pawl_result_class(result) == PAWL_CLASS_DENIED;
 
+    if (responsive && etcd->state == PAWLI_CHANNEL_HANDSHAKE)
+        etcd->ordered.env->login_progress(etcd->ordered.env->arg, etcd->hosts.round_began_ns);
     if (was_password && result == 0) {
         etcd->token = strdup(((Pawli__AuthenticateReply *)reply)->token);
         result = etcd->token == NULL ? PAWL_ENOMEM : 0;

@@ -586,6 +586,8 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
         pawli_loop_timer_set(c->env->loop, &c->timer,
                              pawli_after_ns(pawli_dialer_reply_timeout_ms(current_dialer(c))));
     }
+    if (c->state < PAWLI_PG_IDLE && c->has_replied && !c->was_resumed)
+        c->env->login_progress(c->env->arg, c->hosts.round_began_ns);
     if (c->state == PAWLI_PG_LOGGING_IN)
         continue_login(c);
     else if (!receive(c))

@@ -101,7 +101,7 @@ static void release_after_data_loss_reports_lost(void **state)
     server_kill(s);
     EVENTUALLY(5000, pawl_client_ready(client, 0) != 0);
     EXPECT_RESULT(pawl_lock_release_async(lock, on_done, &done), 0);
-    dispatch_for(client, 200);
+    dispatch_for(client, 1500); /* an outage does not shorten a timeout that the caller has set */
     assert_int_equal(done.n, 0);
     server_relaunch(s);
     await_done(client, &done, 10000);
