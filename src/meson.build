@@ -52,9 +52,9 @@ sources = files(
   'core/detached_text.c',
   'core/lease_fsm.c',
   'core/lock_name.c',
+  'core/multi_key_fsm.c',
   'core/options.c',
   'core/overload.c',
-  'core/restarts.c',
   'core/result.c',
   'core/validity.c',
   'core/wait_policy.c',
@@ -151,6 +151,7 @@ sources = files(
   'engine/handle.c',
   'engine/invariants.c',
   'engine/lease.c',
+  'engine/multi_key.c',
   'engine/operation.c',
 
   'api/admin.c',

@@ -12,6 +12,7 @@
 #include "engine/context.h"
 #include "engine/handle.h"
 #include "engine/lease.h"
+#include "engine/multi_key.h"
 #include "engine/operation.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
@@ -69,6 +70,14 @@ static int cap_lease(struct pawl_client *client, unsigned flags, int64_t *lease_
     return 0;
 }
 
+/* Frees a handle whose acquire has not started, and returns PAWL_ENOMEM. */
+static int discard_without_memory(struct pawl_lock *lock)
+{
+    pawli_operation_unref(&lock->acquire_op);
+    pawli_handle_unref(lock);
+    return pawli_fail(PAWL_ENOMEM, "out of memory");
+}
+
 static int prepare_acquire(struct pawl_client *client, const char *const *names, size_t n_names,
                            const struct pawl_lock_options *opts, struct pawl_lock **ret_lock)
 {
@@ -94,7 +103,10 @@ static int prepare_acquire(struct pawl_client *client, const char *const *names,
         return rc;
     if (all.on_event != NULL && pawli_callback_thread_start(&client->event_thread) < 0)
         return pawli_fail(PAWL_ESYSTEM, "the event thread could not be started");
-    return pawli_handle_new(client, names, n_names, &all, ret_lock);
+    rc = pawli_handle_new(client, names, n_names, &all, ret_lock);
+    if (rc == 0 && (*ret_lock)->n_parts > 1 && pawli_multi_key_prepare(*ret_lock) < 0)
+        return discard_without_memory(*ret_lock);
+    return rc;
 }
 
 /* Gives the handle to the user, or frees it. The lock may have been lost, or the client closed,
@@ -176,11 +188,8 @@ int pawl_lock_acquire_many_async(struct pawl_client *client, const char *const *
     op->deliver = deliver_acquire;
     op->cb.acquire = cb;
     op->arg = arg;
-    if (pawli_operation_assign_id(op, ret_id) < 0) {
-        pawli_operation_unref(op);
-        pawli_handle_unref(lock);
-        return pawli_fail(PAWL_ENOMEM, "out of memory");
-    }
+    if (pawli_operation_assign_id(op, ret_id) < 0)
+        return discard_without_memory(lock);
     pawli_client_post(client, &op->start);
     return 0;
 }

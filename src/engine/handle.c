@@ -13,7 +13,7 @@
 #include "backend/backend.h"
 #include "core/lease_fsm.h"
 #include "core/lock_name.h"
-#include "core/restarts.h"
+#include "core/multi_key_fsm.h"
 #include "core/result.h"
 #include "core/validity.h"
 #include "engine/admission.h"
@@ -35,7 +35,7 @@
 #define OUTAGE_WAIT_MS 1000
 #define OUTAGE_CHECK_INTERVAL_MS 50
 
-static struct pawl_lock *handle_ref(struct pawl_lock *lock)
+struct pawl_lock *pawli_handle_ref(struct pawl_lock *lock)
 {
     atomic_fetch_add_explicit(&lock->refs, 1, memory_order_relaxed);
     return lock;
@@ -47,6 +47,7 @@ void pawli_handle_unref(struct pawl_lock *lock)
         return;
     pawli_wakeup_close(atomic_load(&lock->wakeup));
     free(lock->refusal.detail);
+    free(lock->multi_key.fsm);
     for (size_t i = 0; i < lock->n_parts; i++)
         pawli_part_unref(lock->parts[i]);
     pawli_client_unref(lock->client);
@@ -61,11 +62,6 @@ static bool is_held(const struct pawli_part *part)
 static bool is_pending(const struct pawli_part *part)
 {
     return part->state == PAWLI_HOLD_DEFERRED || part->state == PAWLI_HOLD_ACQUIRING;
-}
-
-static bool is_unrequested(const struct pawli_part *part)
-{
-    return part->state == PAWLI_HOLD_NEW && !is_held(part);
 }
 
 /* ---- Events ---- */
@@ -84,6 +80,15 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
     struct pawl_lock *lock = part->handle;
     bool at_risk = event == PAWL_EVENT_AT_RISK;
 
+    /* A multi-key acquire may still abandon this name. Its holder would then get the event of a
+     * grant that it never had, and would miss a later loss. So the event waits in the part. */
+    if (lock->acquire.is_running) {
+        if (part->early_event != PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST) {
+            part->early_event = event;
+            part->early_result = result;
+        }
+        return;
+    }
     if (lock->lost_notified || (lock->expiring_notified && event != PAWL_EVENT_LOST))
         return;
     if (event == PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST) {
@@ -319,7 +324,7 @@ static void start_release(struct pawli_task *task)
     bool caller_waiting =
         lock->release_op.blocking || lock->release_op.deliver != NULL || lock->refusal.result != 0;
 
-    handle_ref(lock);
+    pawli_handle_ref(lock);
     if (caller_waiting) {
         int64_t now_ns = pawli_boot_ns();
 
@@ -361,7 +366,7 @@ struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool det
 {
     if (atomic_exchange(&lock->released, true))
         return NULL;
-    pawli_operation_init(&handle_ref(lock)->release_op, lock->client,
+    pawli_operation_init(&pawli_handle_ref(lock)->release_op, lock->client,
                          detach ? start_detach : start_release, release_cleanup);
     return &lock->release_op;
 }
@@ -413,8 +418,6 @@ int pawli_handle_detach_alone(struct pawl_lock *lock)
 
 /* ---- Acquire ---- */
 
-static void advance(struct pawl_lock *lock);
-static void schedule_restart(struct pawl_lock *lock);
 static void end_deferral(struct pawli_admission *waiter, int result, const char *detail);
 
 /* The store must keep a lock past the maximum hold time, for the grace period and the drift margin.
@@ -540,10 +543,15 @@ static void abandon_request(struct pawli_part *part)
 static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
 {
     lock->acquire.is_running = false;
-    pawli_loop_timer_clear(lock->client->loop, &lock->acquire.restart_timer);
-    for (size_t i = 0; result != 0 && i < lock->n_parts; i++)
-        if (!is_held(lock->parts[i]))
-            abandon_request(lock->parts[i]);
+    pawli_loop_timer_clear(lock->client->loop, &lock->multi_key.timer);
+    for (size_t i = 0; i < lock->n_parts; i++) {
+        struct pawli_part *part = lock->parts[i];
+
+        if (!is_held(part))
+            abandon_request(part);
+        else if (part->early_result != 0)
+            on_part_event(part, part->early_event, part->early_result);
+    }
     count_acquire(lock, result);
     if (result != 0 && lock->n_granted > 0 && !atomic_load(&lock->released)) {
         refuse_after_release(lock, result, detail);
@@ -592,26 +600,6 @@ void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns)
     }
 }
 
-/* Call it at the first reply for a part. Returns how long that took. */
-static int64_t record_reply(const struct pawli_part *part)
-{
-    struct pawli_restarts *restarts = &part->handle->acquire.restarts;
-    int64_t reply_ns = pawli_boot_ns() - MAX(part->hold.started_ns, part->admission.admitted_ns);
-
-    restarts->slowest_reply_ns = MAX(restarts->slowest_reply_ns, reply_ns);
-    return reply_ns;
-}
-
-static struct pawli_part *lead_of(const struct pawl_lock *lock)
-{
-    return lock->parts[lock->acquire.lead];
-}
-
-static bool is_delayed(const struct pawl_lock *lock)
-{
-    return lock->acquire.has_waited || lock->acquire.restarts.count > 0;
-}
-
 static void on_part_acquired(struct pawli_part *part, int result, const char *detail)
 {
     struct pawl_lock *lock = part->handle;
@@ -619,21 +607,12 @@ static void on_part_acquired(struct pawli_part *part, int result, const char *de
     lock->n_granted += result == 0;
     if (!lock->acquire.is_running) /* end_acquire() is canceling the other parts */
         return;
-    if (result != 0 || lock->n_granted == lock->n_parts) {
+    if (result != 0 || lock->n_granted == lock->n_parts)
         end_acquire(lock, result, detail);
-        return;
-    }
-    if (lock->acquire_op.done) {
+    else if (lock->acquire_op.done)
         end_acquire(lock, PAWL_ECANCELED, NULL);
-        return;
-    }
-    if (!part->waited)
-        (void)record_reply(part);
-    part->had_turn |= part == lead_of(lock);
-    if (part == lead_of(lock) && is_delayed(lock))
-        pawli_restarts_record_turn(&lock->acquire.restarts,
-                                   pawli_boot_ns() - part->hold.started_ns);
-    advance(lock);
+    else
+        lock->multi_key.advance(lock, false);
 }
 
 static void count_wait(struct pawl_lock *lock)
@@ -671,9 +650,9 @@ static void on_waiting(struct pawli_hold *hold)
     if (part->waited || part->state != PAWLI_HOLD_ACQUIRING)
         return;
     part->waited = true;
-    part->restart_ns = pawli_boot_ns() + pawli_restarts_busy_limit_ns(record_reply(part));
     count_wait(part->handle);
-    schedule_restart(part->handle);
+    if (part->handle->n_parts > 1)
+        part->handle->multi_key.advance(part->handle, false);
     lease = pawli_lease_find(part);
     /* The owner holds this lock, so the store should have granted a re-entry. As it reports the
      * lock busy, the lease may be lost or revoked. A renewal finds out. */
@@ -731,7 +710,7 @@ static bool apply_outage(struct pawli_part *part, const struct pawli_outage *out
 static bool must_defer(const struct pawli_part *part)
 {
     if (part->hold.try_once || part->admission.state == PAWLI_ADMISSION_ADMITTED ||
-        (part->handle->acquire.is_sorted && part->handle->n_granted > 0))
+        (part->handle->n_granted > 0 && part->handle->multi_key.fsm->keeps_names))
         return false;
     return pawli_admission_is_full(part->client, &part->hold) && pawli_lease_find(part) == NULL;
 }
@@ -795,141 +774,18 @@ static void acquire_part(struct pawli_part *part)
     }
 }
 
-/* All names share the time of one try. But waiting for a busy name can use that time up, and a free
- * name after it would then fail for want of a reply. So after a wait, the time starts again. */
-static void acquire_further_part(struct pawli_part *part)
-{
-    struct pawl_lock *lock = part->handle;
+/* ---- Several names: see multi_key.c ---- */
 
-    part->hold.started_ns = pawli_boot_ns();
-    if (is_delayed(lock) && !part->hold.try_once) {
-        set_attempt_time(lock->client, &part->hold, part->hold.started_ns);
-        lock->acquire_op.deadline_ns = pawli_part_result_by_ns(part);
+/* Each name gets the time of a try. If they shared it, a long wait for one name or a slow store
+ * would leave a free name no time for its reply. */
+void pawli_part_request(struct pawli_part *part)
+{
+    if (part->admission.state != PAWLI_ADMISSION_ADMITTED) {
+        part->hold.started_ns = pawli_boot_ns();
+        set_attempt_time(part->client, &part->hold, part->hold.started_ns);
+        part->handle->acquire_op.deadline_ns = pawli_part_result_by_ns(part);
     }
     acquire_part(part);
-}
-
-/* ---- Several names ----
- *
- * An acquire waits for one name, its lead, and then requests the others together. If one of them is
- * busy, it restarts: that name becomes the lead, and it abandons all others. See docs/engine.md. */
-
-/* Finds the part before `end` with the most waiters in this client. Returns false if none has any.
- */
-static bool find_busiest(const struct pawl_lock *lock, size_t end, size_t *ret_index)
-{
-    int most = 0;
-
-    for (size_t i = 0; i < end; i++) {
-        int n_waiters = pawli_admission_count_waiters(lock->client, lock->parts[i]->hold.name);
-
-        if (n_waiters > most && pawli_lease_find(lock->parts[i]) == NULL) {
-            most = n_waiters;
-            *ret_index = i;
-        }
-    }
-    return most > 0;
-}
-
-static bool is_blocked(const struct pawli_part *part)
-{
-    return part->state == PAWLI_HOLD_DEFERRED || (is_pending(part) && part->waited);
-}
-
-static bool awaits_first_turn(const struct pawli_part *part)
-{
-    return is_blocked(part) && !part->had_turn;
-}
-
-static bool awaits_reply(const struct pawli_part *part)
-{
-    return is_pending(part) && !is_blocked(part);
-}
-
-static bool is_crowded(const struct pawli_part *part)
-{
-    return is_unrequested(part) && must_defer(part);
-}
-
-/* Returns the index of the first part that matches, or n_parts. */
-static size_t find_part(const struct pawl_lock *lock, bool (*matches)(const struct pawli_part *))
-{
-    size_t i = 0;
-
-    while (i < lock->n_parts && !matches(lock->parts[i]))
-        i++;
-    return i;
-}
-
-static bool has_shards(const struct pawl_client *client)
-{
-    return client->backend->has_shards != NULL && client->backend->has_shards(client->store);
-}
-
-static int64_t restart_due_ns(const struct pawl_lock *lock)
-{
-    size_t blocked = find_part(lock, is_blocked), lead = lock->acquire.lead;
-
-    /* Two acquires can each hold the name that the other needs. If both restarted, they would only
-     * swap their names. So the one whose lead sorts later restarts at once, and the other waits. */
-    if (blocked < lead)
-        return 0;
-    if (lock->n_granted == 0)
-        return PAWLI_NEVER;
-    if (blocked > lead && blocked < lock->n_parts)
-        return lock->parts[blocked]->restart_ns;
-    if (find_part(lock, awaits_reply) == lock->n_parts)
-        return 0;
-    return pawli_boot_ns() +
-           pawli_restarts_silence_limit_ns(&lock->acquire.restarts, has_shards(lock->client));
-}
-
-static void schedule_restart(struct pawl_lock *lock)
-{
-    if (lock->acquire.is_running && !lock->acquire.is_sorted)
-        pawli_loop_timer_set(lock->client->loop, &lock->acquire.restart_timer,
-                             restart_due_ns(lock));
-}
-
-/* Requests the parts from `first` to before `end`. Any of them can end the acquire at once. */
-static void request_parts(struct pawl_lock *lock, size_t first, size_t end)
-{
-    /* Two acquires that request free names together can each get some. Without the time to restart,
-     * both would fail where one try succeeds. */
-    int64_t needed_ns = 4 * pawli_restarts_busy_limit_ns(lock->acquire.restarts.slowest_reply_ns);
-    bool one_by_one = pawli_boot_ns() + needed_ns > lead_of(lock)->hold.deadline_ns;
-
-    handle_ref(lock)->acquire.is_requesting = true;
-    for (size_t i = first; i < end && lock->acquire.is_running; i++) {
-        if (is_unrequested(lock->parts[i]))
-            acquire_further_part(lock->parts[i]);
-        if (one_by_one && is_pending(lock->parts[i]))
-            break;
-    }
-    lock->acquire.is_requesting = false;
-    schedule_restart(lock);
-    pawli_handle_unref(lock);
-}
-
-/* Continues an acquire that lacks some of its names. */
-static void advance(struct pawl_lock *lock)
-{
-    size_t crowded;
-
-    if (lock->acquire.is_requesting)
-        return;
-    if (find_part(lock, is_pending) < lock->n_parts)
-        schedule_restart(lock);
-    else if (find_part(lock, is_unrequested) == lock->n_parts)
-        return; /* a cancellation has not been reported yet */
-    else if (lock->acquire.is_sorted)
-        acquire_further_part(lock->parts[find_part(lock, is_unrequested)]);
-    else if (is_unrequested(lead_of(lock)))
-        acquire_further_part(lead_of(lock));
-    else if ((crowded = find_part(lock, is_crowded)) < lock->n_parts)
-        request_parts(lock, crowded, crowded + 1); /* the others would only be abandoned */
-    else
-        request_parts(lock, 0, lock->n_parts);
 }
 
 /* A hold serves one request, and the backend needs it until its cleanup is over. So an abandoned
@@ -944,7 +800,6 @@ static int replace_part(struct pawl_lock *lock, size_t index)
         return PAWL_ENOMEM;
     part->hold.name = pawli_name_ref(old->hold.name);
     part->owner = old->owner;
-    part->had_turn = old->had_turn;
     if (pawli_random_id(part->hold.id) < 0) {
         pawli_part_unref(part);
         return PAWL_ESYSTEM;
@@ -963,69 +818,12 @@ static int replace_part(struct pawl_lock *lock, size_t index)
     return 0;
 }
 
-/* The new lead keeps its place in its queue. */
-static void restart(struct pawl_lock *lock, size_t lead)
+void pawli_handle_abandon_part(struct pawl_lock *lock, size_t index)
 {
-    int rc = 0;
+    int rc = replace_part(lock, index);
 
-    lock->acquire.restarts.count++;
-    /* The turns so far say nothing about a name that has had none, and that may be the crowded one.
-     */
-    if (pawli_restarts_is_starving(&lock->acquire.restarts)) {
-        lead = find_part(lock, awaits_first_turn);
-        lock->acquire.is_sorted = lead == lock->n_parts;
-    }
-    lock->acquire.lead = lock->acquire.is_sorted ? 0 : lead;
-    for (size_t i = 0; i < lock->n_parts && rc == 0; i++) {
-        const struct pawli_part *part = lock->parts[i];
-
-        if (is_held(part) || (i != lock->acquire.lead && !is_unrequested(part)))
-            rc = replace_part(lock, i);
-    }
-    if (rc < 0) {
+    if (rc < 0)
         end_acquire(lock, rc, NULL);
-        return;
-    }
-    /* What has happened to the abandoned names must not reach the holder of the new ones. */
-    lock->n_at_risk = 0;
-    lock->lost_notified = lock->expiring_notified = false;
-    pawli_events_discard(&lock->events);
-    advance(lock);
-}
-
-/* After the wait timeout, the next reply that shows a busy name ends the acquire. A restart could
- * then only turn a grant into a failure. */
-static bool may_restart(const struct pawl_lock *lock)
-{
-    return !lock->acquire.is_sorted && !lock->acquire_op.done &&
-           !atomic_load(&lock->client->closed) && pawli_boot_ns() < lead_of(lock)->hold.deadline_ns;
-}
-
-static void on_restart_timer(struct pawli_timer *timer)
-{
-    struct pawl_lock *lock = PAWLI_CONTAINER(timer, struct pawl_lock, acquire.restart_timer);
-    size_t blocked = find_part(lock, is_blocked);
-
-    if (may_restart(lock))
-        restart(lock, blocked < lock->n_parts ? blocked : find_part(lock, is_pending));
-}
-
-/* A turn at a crowded name is wasted if another name stays busy, and a whole crowd may need that
- * name. So the first attempt checks its other names when it is admitted. It checks only those that
- * sort earlier, or two crowds could move back and forth between two names. */
-static void admit_first_lead(struct pawl_lock *lock)
-{
-    size_t lead = lock->acquire.lead, busiest;
-
-    if (find_busiest(lock, lead, &busiest)) {
-        abandon_request(lock->parts[lead]);
-        restart(lock, busiest);
-        return;
-    }
-    handle_ref(lock);
-    acquire_part(lock->parts[lead]);
-    request_parts(lock, 0, lead);
-    pawli_handle_unref(lock);
 }
 
 /* ---- Starting and canceling ---- */
@@ -1040,8 +838,8 @@ static void end_deferral(struct pawli_admission *waiter, int result, const char 
     if (result != 0) {
         pawli_admission_leave(waiter, result, NULL);
         end_acquire(lock, result, detail);
-    } else if (part == lead_of(lock) && lock->acquire.restarts.count == 0 && may_restart(lock)) {
-        admit_first_lead(lock);
+    } else if (lock->n_parts > 1) {
+        lock->multi_key.advance(lock, true);
     } else {
         acquire_part(part);
     }
@@ -1064,9 +862,10 @@ static void start_acquire(struct pawli_task *task)
 
     lock->client->stats.waiting++;
     lock->acquire.is_running = true;
-    if (!lock->acquire.is_sorted)
-        (void)find_busiest(lock, lock->n_parts, &lock->acquire.lead);
-    acquire_part(lead_of(lock));
+    if (lock->n_parts > 1)
+        lock->multi_key.advance(lock, false);
+    else
+        acquire_part(lock->parts[0]);
 }
 
 static void on_cancel(struct pawli_task *task)
@@ -1167,11 +966,8 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
     atomic_init(&lock->wakeup, PAWLI_NO_WAKEUP);
     lock->client = pawli_client_ref(client);
     lock->release.timer.fire = on_release_timer;
-    lock->acquire.restart_timer.fire = on_restart_timer;
     lock->acquire.started_ns = hold.started_ns;
     lock->acquire.max_hold_ms = opts->max_hold_ms;
-    /* Two tries that requested their names together could each get one, and both fail. */
-    lock->acquire.is_sorted = hold.try_once || n_names == 1;
     lock->events = (struct pawli_events){ .thread = &client->event_thread,
                                           .lock = lock,
                                           .cb = opts->on_event,
@@ -1183,7 +979,8 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
         pawli_handle_unref(lock);
         return rc;
     }
-    pawli_operation_init(&handle_ref(lock)->acquire_op, client, start_acquire, acquire_cleanup);
+    pawli_operation_init(&pawli_handle_ref(lock)->acquire_op, client, start_acquire,
+                         acquire_cleanup);
     lock->acquire_op.cancel.run = on_cancel;
     *ret_lock = lock;
     return 0;

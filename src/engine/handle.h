@@ -11,7 +11,7 @@
 
 #include <pawl.h>
 
-#include "core/restarts.h"
+#include "core/multi_key_fsm.h"
 #include "engine/context.h"
 #include "engine/lease.h"
 #include "platform/platform.h"
@@ -31,15 +31,18 @@ struct pawl_lock {
     size_t n_granted; /* parts that have joined a lease */
     struct {
         bool is_running;
-        bool is_requesting; /* a loop over the parts is on the stack */
-        bool has_waited;    /* a name was busy, or crowded in this client */
-        bool is_sorted;     /* it takes the names one by one in their order, and keeps them */
-        size_t lead;        /* otherwise, the part for which it waits while it holds nothing */
+        bool has_waited; /* a name was busy, or crowded in this client */
         int64_t started_ns;
         int64_t max_hold_ms; /* as requested */
-        struct pawli_restarts restarts;
-        struct pawli_timer restart_timer;
     } acquire;
+    struct { /* set by multi_key.c; zero for a single name */
+        struct pawli_multi_key_fsm *fsm;
+        /* Called at the start, and when a name is granted, busy or admitted. The backend still uses
+         * its hold after a callback, so a callback must leave abandoning to the timer. */
+        void (*advance)(struct pawl_lock *lock, bool may_abandon);
+        struct pawli_timer timer;
+        bool is_acting; /* a loop over the parts is on the stack */
+    } multi_key;
     size_t n_at_risk;
     bool expiring_notified;
     bool lost_notified;
@@ -55,13 +58,14 @@ struct pawl_lock {
     } refusal;
 
     size_t n_parts;
-    struct pawli_part *parts[]; /* sorted by name. A restart replaces them. */
+    struct pawli_part *parts[]; /* sorted by name. An abandoned part is replaced. */
 };
 
 /* Creates a handle and prepares its acquire_op, each with one reference. The options must be valid
  * and resolved. Sets the error detail. */
 int pawli_handle_new(struct pawl_client *client, const char *const *names, size_t n_names,
                      const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
+struct pawl_lock *pawli_handle_ref(struct pawl_lock *lock);
 void pawli_handle_unref(struct pawl_lock *lock);
 /* The latest time at which the acquire of this part has its result, or PAWLI_NEVER. */
 int64_t pawli_part_result_by_ns(const struct pawli_part *part);
@@ -73,6 +77,12 @@ struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool det
 int pawli_handle_detach_alone(struct pawl_lock *lock);
 
 /* ---- Loop only ---- */
+
+/* Requests one name of a multi-key acquire. The acquire can end inside the call. */
+void pawli_part_request(struct pawli_part *part);
+/* Releases or cancels one name of a multi-key acquire, so that it can be requested again. A failure
+ * ends the acquire. */
+void pawli_handle_abandon_part(struct pawl_lock *lock, size_t index);
 
 /* Gives pending acquires time for the rest of a slow login, and for their requests after it. */
 void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns);

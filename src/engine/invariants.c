@@ -42,18 +42,28 @@ static int count_relying_parts(const struct pawli_part *stored)
     return n;
 }
 
+static bool holds_later_name(const struct pawl_lock *lock, const struct pawli_part *part)
+{
+    for (size_t i = lock->n_parts - 1; lock->parts[i] != part; i--)
+        if (lock->parts[i]->lease != NULL)
+            return true;
+    return false;
+}
+
 static void check_pending(const struct pawli_part *part)
 {
     const struct pawl_lock *lock = part->handle;
-    const struct pawli_timer *timer = &lock->acquire.restart_timer;
+    const struct pawli_timer *timer = &lock->multi_key.timer;
     bool is_ending =
         lock->acquire_op.done || lock->client->closed || pawli_boot_ns() >= part->hold.deadline_ns;
 
     PAWL_INVARIANT(2, lock->acquire.is_running && part->lease == NULL);
-    if (lock->acquire.is_sorted)
-        PAWL_INVARIANT(2, lock->parts[lock->n_granted] == part);
-    else if (lock->n_granted > 0 && !is_ending)
+    if (lock->n_granted == 0 || is_ending)
+        return;
+    if (!lock->multi_key.fsm->keeps_names)
         PAWL_INVARIANT(2, pawli_timer_is_set(timer) && timer->at_ns != PAWLI_NEVER);
+    if ((part->waited || part->state == PAWLI_HOLD_DEFERRED) && holds_later_name(lock, part))
+        PAWL_INVARIANT(2, pawli_timer_is_set(timer) && fires_by(timer->at_ns, 0));
 }
 
 static void check_acquiring(const struct pawli_part *part)

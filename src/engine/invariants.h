@@ -7,8 +7,10 @@
  * Holds that the backend has not finished:
  * 1. Each is in client->active_parts, and belongs to a part that is not nested. Close can therefore
  *    find all of them.
- * 2. A hold that is being acquired has no lease. If its handle holds other names, they all sort
- *    earlier, or a restart is scheduled, or the acquire is about to end. So there is no deadlock.
+ * 2. A hold that is being acquired has no lease. If its name is busy, the handle is about to
+ * abandon all names that sort later, or the acquire is about to end. So there is no deadlock. A
+ * timer limits how long the handle keeps any other name, unless the acquire is a try or is
+ * starving.
  * 3. If that acquire has a wait timeout, a timer of the loop fires by then, or by the end of the
  *    time that a try would get, if that is later.
  * 4. A granted hold is in the holds of its lease, and at least one part relies on it. hold.count is

@@ -56,7 +56,6 @@ struct pawli_part {
     int64_t requested_ms; /* the lease that the acquire or the last extend asked for */
     int64_t max_hold_ms;  /* this and grace_ms apply if the part starts a new lease */
     int64_t grace_ms;
-    int64_t restart_ns; /* once it has waited: until when the acquire may keep its other names */
     enum pawli_hold_state state;
     struct pawli_admission admission;
     struct pawli_list active_link; /* in client->active_parts */
@@ -64,8 +63,9 @@ struct pawli_part {
     bool detached;  /* a handle that relied on the hold was detached, so it must not be released */
     bool waited;    /* the acquire found the lock busy in the store */
     bool reentered; /* its owner already held the lock */
-    bool had_turn;  /* the acquire has been granted this name as its lead, in any attempt */
     bool at_risk;   /* got PAWL_EVENT_AT_RISK, and no PAWL_EVENT_RECOVERED yet */
+    enum pawl_event early_event; /* the last event while the acquire was running */
+    int early_result;            /* 0 if there was none, or if the lease has recovered */
     struct {
         bool pending;        /* the handle waits for the result */
         bool caller_waiting; /* and so does its caller */

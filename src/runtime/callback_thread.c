@@ -135,13 +135,6 @@ void pawli_events_add(struct pawli_events *events, enum pawl_event event, int re
     pawli_mutex_unlock(&events->thread->mu);
 }
 
-void pawli_events_discard(struct pawli_events *events)
-{
-    pawli_mutex_lock(&events->thread->mu);
-    events->pending = 0;
-    pawli_mutex_unlock(&events->thread->mu);
-}
-
 void pawli_events_open(struct pawli_events *events)
 {
     if (events->cb == NULL)

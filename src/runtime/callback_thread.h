@@ -45,8 +45,6 @@ struct pawli_events {
 
 /* Queues an event. Undelivered AT_RISK and RECOVERED events cancel each other. */
 void pawli_events_add(struct pawli_events *events, enum pawl_event event, int result);
-/* Drops the queued events of a lock that the user has not received yet. */
-void pawli_events_discard(struct pawli_events *events);
 /* Enables delivery. Call once the application has received the handle. */
 void pawli_events_open(struct pawli_events *events);
 /* Disables delivery. Waits for a running callback, unless called from that callback. */

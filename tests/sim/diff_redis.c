@@ -544,18 +544,15 @@ static void drain(struct diff *d)
 int main(int argc, char **argv)
 {
     int64_t n = argc > 1 ? strtoll(argv[1], NULL, 10) : 1000000;
-    int64_t seconds = argc > 2 ? strtoll(argv[2], NULL, 10) : 3600;
-    int64_t from_us = clock_us(CLOCK_MONOTONIC);
     struct server *server = server_start(NULL);
     static struct diff d;
     bool ok = true;
 
-    sim_rng_init(&d.rng, argc > 3 ? strtoull(argv[3], NULL, 10) : 1, 0);
+    sim_rng_init(&d.rng, argc > 2 ? strtoull(argv[2], NULL, 10) : 1, 0);
     fr_server_init(&d.fake, fr_lua_new());
     d.real = redisConnectUnix(server->socket);
     listen_on_both(&d, server->socket);
-    while (ok && d.n_commands < (uint64_t)n &&
-           clock_us(CLOCK_MONOTONIC) - from_us < seconds * 1000000) {
+    while (ok && d.n_commands < (uint64_t)n) {
         ok = step(&d);
         if (d.n_commands % 1024 < 8)
             drain(&d);

@@ -186,7 +186,7 @@ static void run_one(const struct options *options, uint64_t seed, struct fr_lua 
         sim_run(&plan, lua, false, &again);
         total->n_replayed++;
         if (again.hash != result.hash) {
-            total->n_failed++;
+            total->n_failed += result.failure[0] == '\0'; /* a seed counts once */
             printf("seed %llu is not deterministic\n", (unsigned long long)seed);
         }
     }
@@ -216,7 +216,9 @@ static int run_many(const struct options *options, struct fr_lua *lua)
            (unsigned long long)total.sum.n_handoffs, (unsigned long long)total.sum.n_checks,
            (unsigned long long)total.sum.n_lost, (unsigned long long)total.sum.n_unknown,
            (unsigned long long)total.sum.n_orphans);
-    printf("2 passed, %llu failed, 0 skipped\n", (unsigned long long)total.n_failed);
+    printf("%llu passed, %llu failed, 0 skipped\n",
+           (unsigned long long)(total.n_seeds - total.n_failed),
+           (unsigned long long)total.n_failed);
     return total.n_failed == 0 ? 0 : 1;
 }
 

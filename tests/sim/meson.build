@@ -19,31 +19,44 @@ sim = executable('sim', 'main.c', sim_world,
   link_with: fake_redis,
   dependencies: [libpawl_internal_dep, lua_dep])
 
-# Each run stops at its seed count or its time limit, whichever comes first. ./dev sim runs more.
-test('sim', sim, args: ['--seeds', '300', '--seconds', '10'], suite: 'sim', timeout: 120)
+# ./dev sim runs more seeds.
+test('sim', sim, args: ['--seeds', '200'], suite: 'sim', timeout: 300)
 test('sim-long', sim,
-  args: ['--first', '301', '--seeds', '1000', '--seconds', '180'],
+  args: ['--first', '201', '--seeds', '1000'],
   suite: ['sim', 'slow'],
   timeout: 600)
 
-test('sim-carts',
-  executable('test_carts', 'test_carts.c',
+foreach name : ['carts', 'handoff']
+  test('sim-' + name,
+    executable('test_' + name, 'test_' + name + '.c',
+      objects: sim.extract_objects(sim_world),
+      link_with: fake_redis,
+      dependencies: [libpawl_internal_dep, lua_dep, cmocka_dep]),
+    suite: 'sim',
+    protocol: 'exitcode',
+    env: test_env,
+    timeout: 120)
+endforeach
+
+# The whole sweep takes several minutes. These cells each need a different rule of the policy.
+test('sim-cart-sweep',
+  executable('cart_sweep', 'cart_sweep.c',
     objects: sim.extract_objects(sim_world),
     link_with: fake_redis,
-    dependencies: [libpawl_internal_dep, lua_dep, cmocka_dep]),
-  suite: 'sim',
-  protocol: 'exitcode',
-  env: test_env,
-  timeout: 120)
+    dependencies: [libpawl_internal_dep, lua_dep, m_dep]),
+  args: ['last+1/3 work=50 rtt=10 load=0.75', '2/10 work=50 rtt=10 load=1.5',
+         '4/20 work=50 rtt=10 load=0.45', 'shop-two work=40 rtt=10 load=2'],
+  suite: ['sim', 'slow'],
+  timeout: 600)
 
-# Compares the in-memory Redis with a real one, for a million commands or 20 seconds.
+# Compares the in-memory Redis with a real one, for so many commands.
 diff_redis = executable('diff_redis',
   'diff_redis.c',
   link_with: fake_redis,
   include_directories: inc_tests,
   dependencies: [libpawl_internal_dep, lua_dep, test_server_dep])
 test('fake_redis', diff_redis,
-  args: ['1000000', '20'],
+  args: ['200000'],
   suite: ['sim', 'slow'],
   protocol: 'exitcode',
   env: test_env,

@@ -8,6 +8,7 @@
 #include <cmocka.h>
 
 #include "check.h"
+#include "engine/handle.h"
 #include "sim.h"
 
 enum { N_CLIENTS = 3, BUYERS_MAX = 150, ALL_LOCKS = (1 << SIM_LOCKS_MAX) - 1 };
@@ -314,6 +315,33 @@ static void slow_reply_does_not_cost_a_cart_its_turn(struct sim_world *w)
     close_shop();
 }
 
+/* The cart gets its first name, and reaches that name's maximum hold time while the store is
+ * paused. */
+static void events_of_an_abandoned_name_do_not_reach_the_holder(struct sim_world *w)
+{
+    struct pawl_stats stats = { .size = sizeof stats };
+    unsigned one, other;
+
+    open_shop(w, &one, &other);
+    bool is_one_later =
+        strcmp(sim_lock_name(__builtin_ctz(one)), sim_lock_name(__builtin_ctz(other))) > 0;
+    add_buyers(1, is_one_later ? one : other, PAWL_FOREVER)->work_ns = 4 * SIM_SECOND;
+    run_ms(100);
+    struct buyer *cart = add_buyers(1, one | other, PAWL_FOREVER);
+    cart->options.max_hold_ms = 300;
+    while (stats.held == 0 && sim_step(w))
+        (void)pawl_client_stats(cart->client->pawl, &stats);
+    w->fault_free = false;
+    w->server_paused_until_ns = w->now_ns + 500 * SIM_MS;
+    run_ms(2000);
+    w->fault_free = true; /* no more retransmissions */
+    while (cart->lock == NULL && sim_step(w))
+        continue;
+    CHECK(cart->lock != NULL && !cart->lock->lost_notified && !cart->lock->expiring_notified,
+          "the holder has had no event, and so can still be notified of a loss");
+    close_shop();
+}
+
 /* ---- Running ---- */
 
 struct workload {
@@ -354,6 +382,7 @@ int main(void)
         WORKLOAD(patient_cart_gets_two_names_that_are_never_free),
         WORKLOAD(restart_keeps_a_name_that_the_owner_held_before),
         WORKLOAD(outage_is_not_busy),
+        WORKLOAD(events_of_an_abandoned_name_do_not_reach_the_holder),
         WORKLOAD(slow_reply_does_not_cost_a_cart_its_turn),
     };
     int n_failed;

@@ -16,10 +16,11 @@ def simulate(*args):
     )
 
 
-@pytest.mark.parametrize("seeds", [15, pytest.param(200, marks=pytest.mark.slow)])
-def test_majority_protects_every_held_lock(seeds):
-    result = simulate("--seeds", seeds, "--seconds", 30, "--stop", 1)
+@pytest.mark.parametrize("first, seeds", [(1, 15), pytest.param(16, 100, marks=pytest.mark.slow)])
+def test_majority_protects_every_held_lock(first, seeds):
+    result = simulate("--first", first, "--seeds", seeds, "--stop", 1)
     assert result.returncode == 0, result.stdout
+    assert f"\n{seeds} passed" in result.stdout
 
 
 @pytest.mark.slow

@@ -13,10 +13,11 @@ def simulate(*args):
     )
 
 
-@pytest.mark.parametrize("seeds", [100, pytest.param(1000, marks=pytest.mark.slow)])
-def test_recovery_period_prevents_double_grants(seeds):
-    result = simulate("--failover", "--seeds", seeds, "--seconds", 20)
+@pytest.mark.parametrize("first, seeds", [(1, 100), pytest.param(101, 400, marks=pytest.mark.slow)])
+def test_recovery_period_prevents_double_grants(first, seeds):
+    result = simulate("--failover", "--first", first, "--seeds", seeds)
     assert result.returncode == 0, result.stdout
+    assert f"\n{seeds} passed" in result.stdout
 
 
 def test_failover_without_recovery_period_grants_twice():

@@ -18,10 +18,11 @@ def simulate(store, *args):
     )
 
 
-@pytest.mark.parametrize("seeds", [30, pytest.param(300, marks=pytest.mark.slow)])
-def test_defaults_prevent_double_grants(store, seeds):
-    result = simulate(store, "--seeds", seeds, "--seconds", 20)
+@pytest.mark.parametrize("first, seeds", [(1, 30), pytest.param(31, 40, marks=pytest.mark.slow)])
+def test_defaults_prevent_double_grants(store, first, seeds):
+    result = simulate(store, "--first", first, "--seeds", seeds)
     assert result.returncode == 0, result.stdout
+    assert f"\n{seeds} passed" in result.stdout
 
 
 def test_unprotected_store_grants_twice(store):

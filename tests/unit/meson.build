@@ -15,6 +15,7 @@ unit_tests = [
   'lease_fsm_end',
   'lease_fsm_random',
   'lease_fsm_risk',
+  'multi_key_fsm',
   'options',
   'overload',
   'list',
