@@ -310,7 +310,8 @@ struct pawl_client_options {
      * below 9000, it is half of the longest, but at least 1000. */
     int64_t command_timeout_ms;
     /* How long a release waits for confirmation. Up to 60000, or PAWL_NO_WAIT. Default 4500, or
-     * command_timeout_ms if that is longer. */
+     * command_timeout_ms if that is longer. With the default, a release stops waiting once the
+     * store is known to have been down for 1 s. */
     int64_t release_timeout_ms;
 
     /* Defaults for the lock options of the same names. Ranges: struct pawl_lock_options. */
@@ -393,6 +394,7 @@ unsigned pawl_client_capabilities(const struct pawl_client *client);
  * Release all locks of a client, stop its threads and free it.
  *
  * The call waits for the releases until the store has confirmed none for release_timeout_ms.
+ * With the default timeout, it waits only 1 s for a store that is known to be down.
  * Pending acquires end with PAWL_ECLOSED, and undispatched completions run inside this call. Lock
  * handles still need pawl_lock_free(); until then they report PAWL_ECLOSED. In a forked child the
  * call does nothing.
@@ -547,8 +549,8 @@ struct pawl_lock_options {
     /* PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS. The watchdog renews it every lease_ms / 3. */
     int64_t lease_ms;
     /* Wait timeout: up to PAWL_WAIT_MAX_MS, PAWL_NO_WAIT to try once, or PAWL_FOREVER. It limits
-     * queueing: however short it is, the acquire gets the attempt of a try, which by default looks
-     * for a usable server for up to 4 s. Once an outage has lasted that long, a try fails at once,
+     * only the time in the queue. Every acquire makes one full attempt, so by default a call can
+     * take 8.5 s if the store is silent. Once a known outage has lasted 4 s, a try fails at once,
      * and a wait ends at its timeout (docs/urls.md). */
     int64_t wait_ms;
     /* lease_ms to PAWL_MAX_HOLD_MAX_MS, or PAWL_UNLIMITED. After this time the holder gets

@@ -105,11 +105,11 @@ class ForgetfulProxy(Proxy):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lease_s, has_long_lease", [(6, False), (10, True)])
+@pytest.mark.parametrize("lease_s, has_long_lease", [(6, False), (9, True)])
 def test_short_lease_outlasts_a_connection_that_dies_silently(
     server, actor, lease_s, has_long_lease
 ):
-    """Beside a long lease, the command timeout stays long. docs/overload.md advises 10 s for that."""
+    """Beside a long lease, the command timeout stays long. docs/overload.md advises 9 s."""
     with behind_proxies(server, ForgetfulProxy) as (url, proxies):
         client = actor(url)
         if has_long_lease:
