@@ -137,6 +137,11 @@ static void on_gate_acquired(struct pawli_hold *lock, int result, const struct p
     (void)detail;
     if (hold == NULL)
         return;
+    /* A waiter that has reached the front has finished queueing, so its wait timeout does not cut
+     * off its next attempt. On slow nodes, each waiter could otherwise reach the front just too
+     * late, and none would be served. */
+    if (result == 0 && hold->gate->was_busy)
+        hold->found_held = false;
     hold->gate_state = result == 0 ? GATE_HELD : GATE_FAILED;
     if (result == 0)
         hold->gate->renew_ns = grant->sent_ns + GATE_LEASE_NS / 3;

@@ -898,6 +898,19 @@ CASE(waiter_contends_as_soon_as_it_gets_the_gate)
     assert_pending("yield|yield|yield");
 }
 
+CASE(wait_timeout_does_not_cut_off_the_attempt_after_a_handoff)
+{
+    struct lock *lock;
+
+    occupy("abc");
+    lock = queue_at_gate(2000);
+    run_on("abc", "DEL k");
+    run_on_gates("DEL %s");
+    advance_ms(2100);
+    deliver_all();
+    assert_int_equal(lock->acquired, 0);
+}
+
 CASE(waiter_leaves_the_gate_of_a_failing_node)
 {
     const char *first;
@@ -1352,6 +1365,7 @@ int main(void)
         TEST(cancel_and_detach_pass_the_gate_on),
         TEST(stuck_gate_only_delays_a_waiter),
         TEST(waiter_contends_as_soon_as_it_gets_the_gate),
+        TEST(wait_timeout_does_not_cut_off_the_attempt_after_a_handoff),
         TEST(waiter_leaves_the_gate_of_a_failing_node),
         TEST(waiter_leaves_the_queue_of_a_node_that_keeps_lagging),
         TEST(waiter_polls_without_a_gate_that_fails_or_that_its_owner_may_hold),
