@@ -7,7 +7,6 @@ import bisect
 import collections
 import contextlib
 import ctypes
-import fnmatch
 import json
 import math
 import os
@@ -44,6 +43,7 @@ STAGGER_S = 2.3
 REPEAT_S, MAX_ROUNDS = 10, 4
 SLOW_S = 35  # longer than a lease
 LOSS_S = 12
+SLOW_MEMBER_S = 5
 MAX_RECOVERY_S = 60
 CLIENT_MARK = 1
 LOADS = ("hot", "unique")
@@ -63,24 +63,94 @@ STORES = {
 EVENTS = [
     *(f"{kind}:{seconds}" for kind in ("slow", "slow-sentinels") for seconds in (0.3, 1.3, 2.5, 4)),
     *(f"{kind}:{seconds}" for seconds in (15, 5, 2) for kind in ("stall", "freeze", "blackout")),
+    "slow-member:0.3",
+    "kill-holder",
+    "kill-waiter",
     "loss:5",
     "reset",
 ]
 
 OVERLAP = "overlapping work"
 ABORT = "aborted work"
-OUTAGE = "no grants during the event"
+OUTAGE = {load: f"no {load} grants" for load in LOADS}
+FEW_GRANTS = {load: f"few {load} grants" for load in LOADS}
+SLOWED = "slowed by one member"
+ERRORS = "more errors"
+FAILURES = "more failed acquires"
+FLOOD = "a flood of failures"
 NEW_CLIENT = "a new client got no lock"
-NO_RECOVERY = "no grants after the event"
-# Where pawl may be worse than the recipe: patterns for the store and event, the harms, and why.
+LATE_RECOVERY = "late recovery"
+NO_RECOVERY = "no recovery"
+# By how much pawl may differ from the recipe by chance. README.md has the rules.
+GRANTS_FACTOR = 5
+EXTRA_ERRORS = 3
+EXTRA_FAILURES = 3 * N_PROCESSES  # one for each caller
+EXTRA_RECOVERY_S = 10
+FLOOD_FAILURES = 200  # more than the callers can get in an event if each waits for 5 s
+
+ORDERED = ["postgresql", "etcd", "zookeeper"]
+# Every cell in which pawl may be worse than the recipe: the stores, events and harms, and why.
 BOUNDS = [
     (
-        "sentinel",
-        "slow-sentinels:[24]*",
-        {ABORT, OUTAGE, NEW_CLIENT},
+        ["sentinel"],
+        ["slow-sentinels:2.5", "slow-sentinels:4"],
+        {ABORT, *OUTAGE.values(), NEW_CLIENT, ERRORS, FAILURES},
         "a majority of the sentinels must have confirmed the primary within 2 s",
     ),
-    ("*", "slow:4", {OUTAGE, NEW_CLIENT}, "with replies of 4 s, pawl only promises to keep locks"),
+    (
+        ["sentinel", "cluster"],
+        ["stall:15"],
+        {ERRORS, FAILURES, LATE_RECOVERY},
+        "the stall causes a failover, and so a recovery period",
+    ),
+    (
+        STORES,
+        ["stall:5", "blackout:2", "blackout:5"],
+        {ERRORS},
+        "a wait that ends while the store is silent is an error, where the recipe can report busy",
+    ),
+    (
+        ["redlock", *ORDERED],
+        ["slow:0.3"],
+        {FAILURES},
+        "a handoff takes several replies, so eight waiters need more than their 5 s",
+    ),
+    (
+        ["redlock", *ORDERED],
+        ["slow:1.3", "slow:2.5"],
+        {FEW_GRANTS["hot"]},
+        "a handoff takes several replies, which is most of the wait timeout",
+    ),
+    (
+        ["postgresql"],
+        ["slow:2.5"],
+        {ERRORS},
+        "a request waits for the client's previous batch, so an acquire can run out of time",
+    ),
+    (
+        ["redlock", *ORDERED],
+        ["slow:4"],
+        {OUTAGE["hot"], FEW_GRANTS["hot"], NEW_CLIENT, ERRORS},
+        "with replies of 4 s, pawl only promises to keep locks",
+    ),
+    (
+        ["etcd", "zookeeper"],
+        ["slow-member:0.3"],
+        {SLOWED},
+        "a client stays with a slow member, and the queue waits for that client",
+    ),
+    (
+        STORES,
+        ["freeze:2", "freeze:5"],
+        {OUTAGE["hot"], FEW_GRANTS["hot"]},
+        "the lock can pass to a frozen waiter",
+    ),
+    (
+        ORDERED,
+        ["kill-waiter"],
+        {OUTAGE["hot"], FEW_GRANTS["hot"], FAILURES, LATE_RECOVERY},
+        "the lock passes to the killed waiter, until its lease ends",
+    ),
 ]
 
 
@@ -127,7 +197,7 @@ def sleep_until(due):
 
 
 def needs_network(event):
-    return not event.startswith(("stall", "freeze"))
+    return not event.startswith(("stall", "freeze", "kill"))
 
 
 def count_overlaps(records):
@@ -165,13 +235,38 @@ class Trial(contextlib.ExitStack):
         for server in servers:
             server.resume()
 
+    def freeze_holder(self):
+        """Return the worker that has stopped while it holds the hot lock."""
+
+        def find_stopped():
+            flags = os.WSTOPPED | os.WNOHANG | os.WNOWAIT
+            return [worker for worker in self.workers if os.waitid(os.P_PID, worker.pid, flags)]
+
+        (self.folder / "freeze").touch()
+        await_true(find_stopped, "a holder of the hot lock", MAX_RECOVERY_S)
+        return find_stopped()[0]
+
+    def kill(self, worker):
+        self.workers.remove(worker)
+        worker.kill()
+
+    def kill_holder(self):
+        self.kill(self.freeze_holder())
+        self.last_for(REPEAT_S)
+
+    def kill_waiter(self):
+        """The holder is stopped meanwhile, so that the lock cannot pass to the victim."""
+        holder = self.freeze_holder()
+        self.kill(next(worker for worker in self.workers if worker is not holder))
+        holder.resume()
+        self.last_for(REPEAT_S)
+
     def freeze(self, seconds):
         """Freezes the holder of the hot lock, and in every second round an arbitrary process."""
         if len(self.rounds) % 2:
             self.workers[0].pause()
         else:
-            (request := self.folder / "freeze").touch()
-            await_true(lambda: not request.exists(), "a holder of the hot lock", MAX_RECOVERY_S)
+            self.freeze_holder()
         self.last_for(seconds)
         for worker in self.workers:
             worker.resume()
@@ -204,6 +299,14 @@ class Trial(contextlib.ExitStack):
 
     def slow_sentinels(self, delay_s):
         self.delay(self.links.values(), delay_s)
+
+    def slow_member(self, delay_s):
+        """Slows one server after the other, except the primary or leader."""
+        needed = [] if self.store_name == "redlock" else STORES[self.store_name][1](self.store)
+        for server, link in self.links.items():
+            link.delay_s = 0 if server in needed else delay_s
+            self.last_for(SLOW_MEMBER_S)
+            link.delay_s = 0
 
     def delay(self, links, delay_s):
         """Two new clients want one lock. The first holds it until the second has had to wait."""
@@ -306,11 +409,17 @@ class Trial(contextlib.ExitStack):
             time.sleep(1)
             recovery_s = max(recovery_s, *(self.await_speed(*each, end) for each in rates.items()))
         self.stop_load()
-        return {**self.count(), "recovery_s": recovery_s}
+        counts = {**self.count(), "recovery_s": recovery_s}
+        if kind == "slow_member":
+            fewest = min(len(self.grants("hot", start + 1, end)) for start, end in self.rounds)
+            counts["speed"] = fewest / (SLOW_MEMBER_S - 1) / rates["hot"]
+        (self.folder / "counts.json").write_text(json.dumps(counts))
+        return counts
 
     def count(self):
         records = [record for record in self.read_history() if record.workload != "contender"]
         outcomes = collections.Counter(record.outcome for record in records)
+        has_new_clients = self.event.startswith(("slow:", "slow-sentinels:"))
         return {
             "overlaps": count_overlaps(self.records),
             **{outcome: outcomes[outcome] for outcome in ("aborted", "timeout", "error")},
@@ -320,7 +429,7 @@ class Trial(contextlib.ExitStack):
                 for load in LOADS
             },
             "after": {load: len(self.grants(load, self.rounds[-1][1])) for load in LOADS},
-            "new": len(self.grants("new", *self.rounds[0])) if "slow" in self.event else None,
+            "new": len(self.grants("new", *self.rounds[0])) if has_new_clients else None,
             "messages": {record.outcome: record.message for record in records if record.message},
         }
 
@@ -359,29 +468,37 @@ def measure(store, event, keep=None):
     return counts
 
 
-def harms(counts):
+def harms(event, counts, recipe):
+    """Return what is wrong with the counts of a lock. Amounts are measured against the recipe's."""
+    n_failed, n_recipe_failed = (each["timeout"] + each["error"] for each in (counts, recipe))
     found = {
         OVERLAP: counts["overlaps"],
         ABORT: counts["aborted"],
-        # A slow store may need more round trips than fit into the workloads' wait timeout.
-        OUTAGE: not any(counts["during"].values()) and not counts["new"],
+        SLOWED: counts.get("speed", 1) < 0.5,
+        ERRORS: counts["error"] > 2 * recipe["error"] + EXTRA_ERRORS,
+        FAILURES: n_failed > 2 * n_recipe_failed + EXTRA_FAILURES,
+        FLOOD: n_failed > n_recipe_failed + FLOOD_FAILURES,
         NEW_CLIENT: counts["new"] not in (None, N_NEW_CLIENTS),
-        NO_RECOVERY: not all(counts["after"].values()),
+        LATE_RECOVERY: counts["recovery_s"] > recipe["recovery_s"] + EXTRA_RECOVERY_S,
+        NO_RECOVERY: counts["recovery_s"] == math.inf or not all(counts["after"].values()),
     }
+    # While the store is away, a grant of the recipe can only be from the very end of the event.
+    if not event.startswith(("stall", "blackout")):
+        for load, n_grants in counts["during"].items():
+            found[OUTAGE[load]] = n_grants == 0
+            found[FEW_GRANTS[load]] = 0 < n_grants < recipe["during"][load] / GRANTS_FACTOR
     return {harm for harm, is_present in found.items() if is_present}
 
 
-def judge(store, event, counts, recipe_counts):
+def judge(store, event, counts, recipe):
     """Return each harm that only pawl does, with the bound that explains it or with None."""
     reasons = {
         harm: reason
         for stores, events, allowed, reason in reversed(BOUNDS)
-        if fnmatch.fnmatch(store, stores) and fnmatch.fnmatch(event, events)
+        if store in stores and event in events
         for harm in allowed
     }
-    worse = harms(counts) - harms(recipe_counts)
-    if event.startswith(("stall", "blackout")):
-        worse.discard(OUTAGE)  # A grant of the recipe can only be from the very end of the event.
+    worse = harms(event, counts, recipe) - harms(event, recipe, recipe)
     return {harm: reasons.get(harm) for harm in sorted(worse)}
 
 
@@ -449,7 +566,7 @@ def main():
     add("--store", **some_of(STORES))
     add("--event", **some_of(EVENTS))
     n_cpus = int(os.environ.get("JOBS") or os.cpu_count())
-    add("--jobs", type=int, default=7 * n_cpus, help="concurrent trials (default: 7 per CPU)")
+    add("--jobs", type=int, default=3 * n_cpus, help="concurrent trials (default: 3 per CPU)")
     add("--keep", metavar="FOLDER", help="keep each trial's history and client logs there")
     add("--trial", nargs=2, help=argparse.SUPPRESS)
     options = parser.parse_args()

@@ -21,7 +21,8 @@ import pawl
 import resp
 from compare_record import NEW_CLIENT_WAIT_S, RECIPE, Record
 
-HOT_WORK_S = 0.005
+# With less work, the hot locks of concurrent trials would leave their servers short of CPU.
+HOT_WORK_S = 0.025
 CHECK_INTERVAL_S = 0.1
 
 

@@ -1,5 +1,6 @@
 """A selection of the comparison with SET NX, and its rules. ./dev compare runs all of it."""
 
+import math
 import os
 import subprocess
 import sys
@@ -9,7 +10,16 @@ import pytest
 
 from cases import DIES_WITH_PARENT, skip_unless_permitted
 
-HARMLESS = {"overlaps": 0, "aborted": 0, "during": {"hot": 9}, "after": {"hot": 9}, "new": None}
+HARMLESS = {
+    "overlaps": 0,
+    "aborted": 0,
+    "timeout": 0,
+    "error": 0,
+    "during": {"hot": 90, "unique": 90},
+    "after": {"hot": 9, "unique": 9},
+    "new": None,
+    "recovery_s": 0.1,
+}
 
 
 @pytest.mark.slow
@@ -20,7 +30,7 @@ HARMLESS = {"overlaps": 0, "aborted": 0, "during": {"hot": 9}, "after": {"hot": 
     "events, stores",
     [
         ("slow:1.3", ",".join(compare.STORES)),
-        ("freeze:2,stall:2", "redis,cluster"),
+        ("freeze:2,stall:2,kill-waiter", "redis,cluster"),
         ("blackout:5,reset", "sentinel"),
     ],
     ids=["slow", "pauses", "network"],
@@ -29,7 +39,7 @@ def test_pawl_does_no_harm_where_the_recipe_does_none(events, stores):
     if compare.needs_network(events):
         skip_unless_permitted(*compare.PROBE)
     command = [sys.executable, compare.__file__, "--event", events, "--store", stores]
-    subprocess.run(DIES_WITH_PARENT + command, check=True)
+    subprocess.run([*DIES_WITH_PARENT, *command, "--jobs", "9"], check=True)
 
 
 @pytest.mark.parametrize(
@@ -37,7 +47,13 @@ def test_pawl_does_no_harm_where_the_recipe_does_none(events, stores):
     [
         ({"overlaps": 1}, compare.OVERLAP),
         ({"aborted": 1}, compare.ABORT),
-        ({"during": {"hot": 0}}, compare.OUTAGE),
+        ({"during": {"hot": 0, "unique": 90}}, compare.OUTAGE["hot"]),
+        ({"during": {"hot": 90, "unique": 0}, "new": 2}, compare.OUTAGE["unique"]),
+        ({"during": {"hot": 9, "unique": 90}}, compare.FEW_GRANTS["hot"]),
+        ({"speed": 0.2}, compare.SLOWED),
+        ({"error": 4}, compare.ERRORS),
+        ({"timeout": 13}, compare.FAILURES),
+        ({"recovery_s": 11}, compare.LATE_RECOVERY),
         ({"after": {"hot": 0, "unique": 9}}, compare.NO_RECOVERY),
         ({"new": 1}, compare.NEW_CLIENT),
     ],
@@ -46,6 +62,13 @@ def test_harm_counts_unless_the_recipe_does_it_too(change, harm):
     counts = HARMLESS | change
     assert compare.judge("redis", "slow:1.3", counts, HARMLESS) == {harm: None}
     assert compare.judge("redis", "slow:1.3", counts, counts) == {}
+
+
+@pytest.mark.parametrize("change", [{"overlaps": 1}, {"error": 1000}, {"recovery_s": math.inf}])
+def test_no_bound_accepts_unlimited_harm(change):
+    for store in compare.STORES:
+        for event in compare.EVENTS:
+            assert None in compare.judge(store, event, HARMLESS | change, HARMLESS).values()
 
 
 def test_work_overlaps_only_under_the_same_lock():
