@@ -394,7 +394,7 @@ unsigned pawl_client_capabilities(const struct pawl_client *client);
  * Release all locks of a client, stop its threads and free it.
  *
  * The call waits for the releases until the store has confirmed none for release_timeout_ms.
- * With the default timeout, it waits only 1 s for a store that is known to be down.
+ * With the default timeout, it waits only 1.8 s for a store that is known to be down.
  * Pending acquires end with PAWL_ECLOSED, and undispatched completions run inside this call. Lock
  * handles still need pawl_lock_free(); until then they report PAWL_ECLOSED. In a forked child the
  * call does nothing.

@@ -15,6 +15,8 @@
 #define KEEP_ROUND_TRIPS 32
 /* The limit of that time on a distant or slow store, where other callers would time out. */
 #define KEEP_MAX_NS (500 * PAWLI_NS_PER_MS)
+/* Enough for another acquire to apply rule 2 and hand the name off. */
+#define LONE_KEEP_ROUND_TRIPS 4
 #define CROWD_EXTRA_WAITERS 3
 /* Enough to find a name busy, release another, and get a handoff, on a busy machine too. */
 #define RESOLVE_NS (40 * PAWLI_NS_PER_MS)
@@ -108,12 +110,6 @@ static size_t find_busiest(const struct pawli_multi_key_fsm *fsm, size_t end)
     return busiest;
 }
 
-/* How long the acquire may keep earlier names while it waits for a busy one. */
-static int64_t keep_limit_ns(const struct pawli_multi_key_fsm *fsm)
-{
-    return MIN(SHORT_WAIT_NS + KEEP_ROUND_TRIPS * fsm->fastest_reply_ns, KEEP_MAX_NS);
-}
-
 /* A shard that is down must not stop the names on the others. Without shards, silence is nearly
  * always a stall of the whole store, in which a release would help nobody. */
 static int64_t silence_limit_ns(const struct pawli_multi_key_fsm *fsm)
@@ -166,14 +162,21 @@ static struct pawli_multi_key_action decide_admission(const struct pawli_multi_k
     return request(admitted, admitted + 1);
 }
 
-/* Whether a busy name has clearly more waiters than the names before it. If each acquire in such a
- * crowd kept an ordinary name for the whole limit, that name would never be free. */
-static bool is_crowded(const struct pawli_multi_key_fsm *fsm, size_t busy)
+/* How long the acquire may keep earlier names while it waits for a busy one. */
+static int64_t keep_limit_ns(const struct pawli_multi_key_fsm *fsm, size_t busy)
 {
     int n_earlier = fsm->names[find_busiest(fsm, busy)].n_waiters;
+    /* A client that has no other waiter cannot see a crowd, which may consist of many such clients.
+     */
+    bool is_alone = n_earlier == 0 && fsm->names[busy].n_waiters <= 1;
+    int64_t n_round_trips = is_alone ? LONE_KEEP_ROUND_TRIPS : KEEP_ROUND_TRIPS;
 
-    return fsm->names[busy].state == PAWLI_NAME_DEFERRED ||
-           fsm->names[busy].n_waiters >= n_earlier + CROWD_EXTRA_WAITERS;
+    /* The busy name has clearly more waiters than the earlier ones. If each acquire in such a crowd
+     * kept an ordinary name for a while, that name would never be free. */
+    if (fsm->names[busy].state == PAWLI_NAME_DEFERRED ||
+        fsm->names[busy].n_waiters >= n_earlier + CROWD_EXTRA_WAITERS)
+        return 0;
+    return MIN(SHORT_WAIT_NS + n_round_trips * fsm->fastest_reply_ns, KEEP_MAX_NS);
 }
 
 struct pawli_multi_key_action pawli_multi_key_fsm_decide(const struct pawli_multi_key_fsm *fsm,
@@ -200,6 +203,5 @@ struct pawli_multi_key_action pawli_multi_key_fsm_decide(const struct pawli_mult
         return wait;
     if (busy == none)
         return abandon(fsm, 0, silent, fsm->changed_ns + silence_limit_ns(fsm));
-    return abandon(fsm, 0, busy,
-                   is_crowded(fsm, busy) ? now_ns : fsm->changed_ns + keep_limit_ns(fsm));
+    return abandon(fsm, 0, busy, fsm->changed_ns + keep_limit_ns(fsm, busy));
 }

@@ -163,7 +163,13 @@ static void on_store_state(void *arg, int result, const char *detail)
 
 static void on_login_progress(void *arg, int64_t began_ns)
 {
-    pawli_handles_allow_for_login(arg, began_ns);
+    struct pawl_client *client = arg;
+    int64_t longest_ms = LOGIN_ROUND_TRIPS_MAX * client->opts.command_timeout_ms;
+
+    /* A server that keeps sending without ever finishing the login must not keep callers waiting.
+     */
+    if (pawli_boot_ns() - began_ns < longest_ms * PAWLI_NS_PER_MS)
+        pawli_handles_allow_for_login(client, began_ns);
 }
 
 static void on_store_revalidate(void *arg, const char *doubt, int64_t clock_step_ms)

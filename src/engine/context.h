@@ -67,7 +67,7 @@ struct pawli_completions {
     uint64_t last_id;
 };
 
-/* Which timeouts the application has not set. The engine may shorten only those. */
+/* Which timeouts the application has not set. The engine adapts those. */
 struct pawli_default_timeouts {
     bool command_timeout;
     bool release_timeout;

@@ -30,9 +30,13 @@
 #include "util/random.h"
 #include "util/timers.h"
 
-/* How long a release or a close waits for a store that is down. That covers a quick restart or a
- * planned failover. A store that is only slow reports no outage, and gets the release timeout. */
+/* How long releases, and then a close, wait for a store that is down. That covers a quick restart
+ * or a planned failover, and stays below 3 s in all. A store that is only slow reports no outage,
+ * and gets the release timeout. */
 #define OUTAGE_WAIT_MS 1000
+#define OUTAGE_CLOSE_WAIT_MS 1800
+/* An application that sets a longer release timeout than this wants to wait through outages. */
+#define PATIENT_RELEASE_MS 5000
 #define OUTAGE_CHECK_INTERVAL_MS 50
 
 struct pawl_lock *pawli_handle_ref(struct pawl_lock *lock)
@@ -107,13 +111,20 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
 
 /* ---- Release ---- */
 
-/* Whether callers should stop waiting for the part's store. The time counts from the start of the
- * outage, so that nested releases do not each wait again. */
-static bool is_store_down(const struct pawli_part *part)
+/* Whether callers should stop waiting for a release, because its store is down. The time counts
+ * from the start of the outage, so that nested releases do not each wait again. */
+static bool may_stop_waiting(const struct pawli_part *part)
 {
     struct pawli_outage outage = pawli_client_outage(part->client, part->hold.name);
 
-    return outage.error != 0 && part->client->is_default.release_timeout &&
+    if (!part->client->is_default.release_timeout &&
+        part->client->opts.release_timeout_ms > PATIENT_RELEASE_MS)
+        return false;
+    /* The release starts the minimum hold. If the process exited without it, the lock would end
+     * with its lease, and a scheduled job could run a second time. */
+    if (part->hold.min_hold_ms > part->lease_ms)
+        return false;
+    return outage.error != 0 &&
            pawli_boot_ns() - outage.since_ns >= OUTAGE_WAIT_MS * PAWLI_NS_PER_MS;
 }
 
@@ -285,10 +296,11 @@ static void report_unconfirmed_release(struct pawl_lock *lock)
     }
     left_ns = pawli_part_expiry_ns(late) - pawli_boot_ns();
     error = late->release.error != 0 ? late->release.error : PAWL_EINDETERMINATE;
-    (void)snprintf(detail, sizeof detail,
-                   "not confirmed (%s); the release is retried, and the lease ends within %lld ms",
-                   late->release.detail != NULL ? late->release.detail : pawl_strerror(error),
-                   (long long)(left_ns < 0 ? 0 : left_ns / PAWLI_NS_PER_MS));
+    (void)snprintf(
+        detail, sizeof detail,
+        "the lease ends within %lld ms, and the release is retried until the client closes: %s",
+        (long long)(left_ns < 0 ? 0 : left_ns / PAWLI_NS_PER_MS),
+        late->release.detail != NULL ? late->release.detail : pawl_strerror(error));
     report_release(lock, pawl_is_lost(lock->release.result) ? lock->release.result : error, detail);
 }
 
@@ -296,7 +308,7 @@ static void report_unconfirmed_release(struct pawl_lock *lock)
 static bool can_confirm_release(const struct pawl_lock *lock)
 {
     for (size_t i = 0; i < lock->n_parts; i++)
-        if (awaits_release(lock, lock->parts[i]->stored) && !is_store_down(lock->parts[i]))
+        if (awaits_release(lock, lock->parts[i]->stored) && !may_stop_waiting(lock->parts[i]))
             return true;
     return false;
 }
@@ -1050,7 +1062,7 @@ static void on_close_timer(struct pawli_timer *timer)
     struct pawl_client *client = PAWLI_CONTAINER(timer, struct pawl_client, close_timer);
 
     FOR_EACH (struct pawli_part, part, &client->active_parts, active_link) {
-        if (!is_store_down(part)) {
+        if (!may_stop_waiting(part)) {
             pawli_loop_timer_set(client->loop, timer, pawli_after_ns(OUTAGE_CHECK_INTERVAL_MS));
             return;
         }
@@ -1067,7 +1079,7 @@ void pawli_handles_drain(struct pawl_client *client)
     /* No release is retried after the close. So it waits even in an old outage, which may just have
      * ended. */
     client->close_timer.fire = on_close_timer;
-    pawli_loop_timer_set(client->loop, &client->close_timer, pawli_after_ns(OUTAGE_WAIT_MS));
+    pawli_loop_timer_set(client->loop, &client->close_timer, pawli_after_ns(OUTAGE_CLOSE_WAIT_MS));
     finish_close_if_drained(client);
 }
 

@@ -123,6 +123,8 @@ static void earlier_names_are_kept_for_some_of_the_fastest_round_trips(void **st
     get_first_name(2);
     after_ms(100, "HHq");
     assert_string_equal(decision(), "--.");
+    assert_int_equal(due_in_ms(), 18); /* alone in its client */
+    fsm->names[0].n_waiters = 1;
     assert_int_equal(due_in_ms(), 74);
     after_ms(70, "HHq");
     assert_int_equal(due_in_ms(), 4);

@@ -65,6 +65,7 @@
 #define CLOCK_SKEW_MS 5000
 /* How often an acquire checks whether its owner's closed entry has gone. */
 #define CLOSED_POLL_NS (200 * PAWLI_NS_PER_MS)
+#define CROWD_WAITERS_MIN 4
 #define OWNER_HASH_LEN 16 /* hex digits at the end of an id */
 
 /* What a contender knows about its entry, and the requests that it may send. */
@@ -1124,8 +1125,10 @@ static int64_t next_read_ns(const struct contender *c, const struct hold *h)
     int64_t probe_ns = pawli_wait_probe_ns(h->base.deadline_ns, c->store->replied_ns);
 
     /* In a crowd, hundreds of waiters time out together. If each of them read its entry although
-     * the store keeps replying to their clients, those reads would delay the holder's release. */
-    probe_ns = MAX(probe_ns, c->store->replied_ns + PAWLI_PROBE_NS);
+     * the store keeps replying to their clients, those reads would delay the holder's release.
+     * The price is that a store that went silent in the last 0.7 s, not 0.5 s, passes for busy. */
+    if (c->store->n_waiters >= CROWD_WAITERS_MIN)
+        probe_ns = MAX(probe_ns, c->store->replied_ns + PAWLI_PROBE_NS);
     return entry_is_closed(c) ? MIN(probe_ns, c->attempt.sent_ns + CLOSED_POLL_NS) : probe_ns;
 }
 
