@@ -256,8 +256,10 @@ static void compare(struct shape shape, struct timing timing, double load)
 
     struct cell multi = run(settings, false), nested = run(settings, true);
     double ratio = (double)multi.n_served[false] / nested.n_served[false];
+    /* With a long round trip, the most popular ordinary product is itself near its capacity. */
+    double least_share = timing.round_trip_ms > 1 ? 0.98 : 0.99;
     bool has_passed =
-        ratio >= least_ratio(title) && multi.n_served[true] >= 0.99 * multi.n_arrived[true];
+        ratio >= least_ratio(title) && multi.n_served[true] >= least_share * multi.n_arrived[true];
 
     printf("%-36s %.2f of nested locks (%d of %d carts)", title, ratio, multi.n_served[false],
            multi.n_arrived[false]);
