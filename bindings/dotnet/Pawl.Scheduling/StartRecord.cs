@@ -34,7 +34,8 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     /// <returns>Whether the store has confirmed that. If not, the lock may end with its lease, and leave no record.</returns>
     public async Task<bool> WriteAsync(ILockHandle reservation, CancellationToken cancellationToken)
     {
-        var reentry = await locks.AcquireAsync(request with { Owner = reservation.Owner }, TimeSpan.Zero, cancellationToken);
+        var reentry = await locks.TryAcquireAsync(request with { Owner = reservation.Owner }, TimeSpan.Zero, cancellationToken)
+            ?? throw new LockBusyException($"lock '{request}' was lost, or a decorator of ILockProvider does not pass on LockRequest.Owner");
         LockHandle?[] handles = [LockHandle.Of(reentry), LockHandle.Of(reservation)]; // null for a mock
         if (handles[0] is { } granted)
             (location, ownOwner) = (new(granted.Provider, granted.Name), granted.Owner.ToString());
