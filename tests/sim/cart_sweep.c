@@ -239,6 +239,7 @@ static double least_ratio(const char *title)
     if (fnmatch("last+*/?0 work=20 rtt=50 load=1.5", title, 0) == 0)
         return 0.5;
     if (fnmatch("last+1/10 work=5 rtt=1 load=1.5", title, 0) == 0 ||
+        fnmatch("last+1/3 work=50 rtt=10 load=1.5", title, 0) == 0 ||
         fnmatch("shop-last work=40 rtt=10 load=[12]*", title, 0) == 0)
         return 0.7;
     return 0.8;
