@@ -220,8 +220,9 @@ static int fail_ssl(struct pawli_stream *stream, int kind)
         const char *why = openssl_error_text(text);
         bool plain = !tls->ready && (strstr(why, "wrong version number") != NULL ||
                                      strstr(why, "packet length") != NULL);
-        bool refuses_client =
-            strstr(why, "alert certificate") != NULL || strstr(why, "alert unknown ca") != NULL;
+        bool refuses_client = strstr(why, "alert certificate") != NULL ||
+                              strstr(why, "alert bad certificate") != NULL ||
+                              strstr(why, "alert unknown ca") != NULL;
 
         snprintf(stream->reason, sizeof stream->reason, "%s%s%s",
                  tls->ready ? "TLS: " : "TLS handshake: ", why,

@@ -54,5 +54,6 @@ def test_address_that_has_worked_is_waited_for(actor, await_log):
         client = actor(server.url_of(server.primary(), database="shop"))
         assert client.wait("ready").name == "PAWL_OK"
         server.sql("DROP DATABASE shop WITH (FORCE)")  # as a restore from a backup does
+        client.query("inspect", "k")  # an idle client does not reconnect
         await_log("cannot connect: .*shop.* does not exist")
         assert client.query("inspect", "k")[0] == "PAWL_ECONNECT"

@@ -348,7 +348,7 @@ static void plain_to_a_tls_port_is_reported(void **state)
     client = open_only(url, &opts);
     EVENTUALLY(10000, (rc = pawl_client_ready(client, 0)) != 0 &&
                           strstr(pawl_error_detail(), "TLS") != NULL);
-    assert_int_equal(pawl_result_class(rc), PAWL_CLASS_UNAVAILABLE);
+    assert_true(rc == PAWL_ECONNECT || rc == PAWL_EADDRESS); /* some servers send an alert */
     print_message("%s: %s\n", pawl_result_name(rc), pawl_error_detail());
     pawl_client_close(client);
     fixture_stop(&p);

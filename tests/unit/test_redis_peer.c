@@ -571,7 +571,7 @@ static void handshake_failures_are_explained(void **state)
         const char *password;
     } cases[] = {
         { "HTTP/1.1 400 Bad Request\r\n\r\n", PAWL_EPROTOCOL, "HTTP/1.1 400", NULL },
-        { "\x15\x03\x01", PAWL_EPROTOCOL, "rediss://", NULL },
+        { "\x15\x03\x01", PAWL_EADDRESS, "rediss://", NULL },
         { "", PAWL_ECONNECT, "command_timeout) (if the port expects TLS", NULL },
         { NULL, PAWL_ECONNECT, "behind it is down", NULL },
         { NULL, PAWL_ECONNECT, "rediss://", NULL },
@@ -581,9 +581,9 @@ static void handshake_failures_are_explained(void **state)
         { "+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n+OK\r\n", PAWL_EPROTOCOL, "EVAL", NULL },
         { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n+OK\r\n+OK\r\n-OOM\r\n" SHARDS, PAWL_ENOSPACE, "OOM",
           NULL }, /* no time */
-        { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n$19\r\nredis_mode:sentinel\r\n", PAWL_EPROTOCOL,
+        { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n$19\r\nredis_mode:sentinel\r\n", PAWL_EADDRESS,
           "a Sentinel", NULL },
-        { NAME_AND_TIME "*1\r\n$8\r\nsentinel\r\n", PAWL_EPROTOCOL, "Sentinel", NULL },
+        { NAME_AND_TIME "*1\r\n$8\r\nsentinel\r\n", PAWL_EADDRESS, "Sentinel", NULL },
         { NAME_AND_TIME PRIMARY "$19\r\nredis_version:5.0.7\r\n", PAWL_EVERSION,
           "5.0.7\"; Sentinel and Cluster need Redis 6.0", NULL },
         { NAME_AND_TIME PRIMARY

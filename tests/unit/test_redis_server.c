@@ -517,7 +517,7 @@ static void plain_to_a_tls_port_hints(void **state)
 {
     (void)state;
     open_tls("redis://127.0.0.1", false);
-    assert_true(fx.state == PAWL_EPROTOCOL || fx.state == PAWL_ECONNECT);
+    assert_true(fx.state == PAWL_EADDRESS || fx.state == PAWL_ECONNECT);
     assert_contains(pawli_node_detail(fx.node), "rediss://");
 }
 

@@ -44,7 +44,8 @@ bool pawli_pg_is_server_error(const PGconn *conn)
 static bool is_wrong_address(const char *sqlstate, const char *reason)
 {
     static const char *const texts[] = { "no such database", "server does not support SSL",
-                                         "certificate verify failed", "does not match host name" };
+                                         "certificate verify failed", "does not match host name",
+                                         "root certificate file" };
 
     for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++)
         if (strstr(reason, texts[i]) != NULL)

@@ -414,8 +414,9 @@ def test_tls_with_a_client_certificate_as_the_user(tmp_path):
         url = f"{etcd.url}/locks?{PATIENT}"
         trust, identity = f"&ca_file={cert}", f"&cert_file={cert}&key_file={key}"
         try_lock(url + trust + identity, code=0)
-        assert "server's certificate" in try_lock(url + identity, code=UNREACHABLE).err
-        assert "client certificate" in try_lock(url + trust, code=UNREACHABLE).err
+        assert "server's certificate" in try_lock(url + identity, code=DENIED).err
+        refused = try_lock(url + trust)  # a reset can hide the alert, and looks like an outage
+        assert refused.code in (DENIED, UNREACHABLE) and "client certificate" in refused.err
         assert "etcds://" in try_lock(url.replace("etcds", "etcd"), code=UNREACHABLE).err
 
 

@@ -89,10 +89,10 @@ def test_tls_verifies_the_name_and_carries_long_replies(server, actor):
     primary = server.primary()
     certificate = make_certificate(primary)
     url = f"{server.url}?sslmode=verify-full&sslrootcert={certificate}"
-    assert "SSL" in try_lock(url, code=UNREACHABLE).err
+    assert "SSL" in try_lock(url, code=DENIED).err
     server.sql("ALTER SYSTEM SET ssl = on")
     primary.restart()
-    assert "does not match" in try_lock(url, code=UNREACHABLE).err
+    assert "does not match" in try_lock(url, code=DENIED).err
 
     client = actor(url.replace("127.0.0.1", "localhost"), "permits=300")
     client.hold("a")
