@@ -2,7 +2,6 @@
 #include "net/tls.h"
 
 #include <limits.h>
-#include <errno.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdio.h>
@@ -101,7 +100,7 @@ static int fail_file(struct pawli_stream *stream, const char *option, const char
 
     snprintf(stream->reason, sizeof stream->reason, "%s=%.120s: %s", option, file,
              openssl_error_text(text));
-    return cause == ENOENT || cause == EACCES ? PAWL_EADDRESS : PAWL_ETLS;
+    return pawli_error_is_bad_path(cause) ? PAWL_EADDRESS : PAWL_ETLS;
 }
 
 /* The default callback prompts on the terminal, which would block lease renewal. */

@@ -24,6 +24,8 @@
 
 /* Returns this thread's errno, or GetLastError() on Windows. */
 int pawli_last_error(void);
+/* Whether @error says that a file does not exist, or that this user may not open it. */
+bool pawli_error_is_bad_path(int error);
 /* Writes the system's message for @error, and returns @ret_text. */
 const char *pawli_error_text(int error, char ret_text[PAWLI_ERROR_TEXT_LEN]);
 

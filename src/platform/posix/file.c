@@ -21,6 +21,11 @@ int pawli_last_error(void)
     return errno;
 }
 
+bool pawli_error_is_bad_path(int error)
+{
+    return error == ENOENT || error == EACCES;
+}
+
 const char *pawli_error_text(int error, char ret_text[PAWLI_ERROR_TEXT_LEN])
 {
 #ifdef __GLIBC__ /* its strerror_r() returns the message, and may not use the buffer */

@@ -15,6 +15,12 @@ int pawli_last_error(void)
     return (int)GetLastError();
 }
 
+bool pawli_error_is_bad_path(int error)
+{
+    return error == ERROR_FILE_NOT_FOUND || error == ERROR_PATH_NOT_FOUND ||
+           error == ERROR_ACCESS_DENIED;
+}
+
 const char *pawli_error_text(int error, char ret_text[PAWLI_ERROR_TEXT_LEN])
 {
     wchar_t text[512];
