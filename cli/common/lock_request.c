@@ -209,7 +209,9 @@ static void finish_busy(struct lock_request *request, int result, const struct p
 static void on_explained(void *arg, int result, struct pawl_lock_info *info)
 {
     struct lock_request *request = arg;
-    bool lacks_competitor = result == PAWL_ENOTLOCKED || is_transient(result) ||
+    /* PAWL_EPARTIAL is an error inside the script, such as a denied command. It would recur. */
+    bool is_outage = is_transient(result) && result != PAWL_EPARTIAL;
+    bool lacks_competitor = result == PAWL_ENOTLOCKED || is_outage ||
                             (result == PAWL_OK && is_own_grant(request, info));
 
     if (request->state == REQUEST_EXPLAINING) {
