@@ -25,7 +25,9 @@ def test_cluster_has_only_one_database():
 
 @pytest.mark.parametrize("pooler", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_postgresql_lacks_the_database_or_tls(pooler):
-    with PostgreSQL(pooler=pooler) as server:
+    server = PostgreSQL(pooler=pooler)
+    server.pooled_database = "postgres"  # with "*", PgBouncer accepts any name and keeps retrying
+    with server:
         assert "postgres_absent" in refusal(f"{server.url}_absent")
         assert "SSL" in refusal(f"{server.url}?sslmode=require")
 

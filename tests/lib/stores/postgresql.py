@@ -120,7 +120,7 @@ class Pooler(Member):
         config, users = server.data.with_suffix(".ini"), store.home / "users.txt"
         users.write_text(f'"pawl" "{store.password}"\n')
         config.write_text(
-            f"[databases]\n* = host=127.0.0.1 port={server.port}\n"
+            f"[databases]\n{store.pooled_database} = host=127.0.0.1 port={server.port}\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\nunix_socket_dir =\n"
             f"auth_type = scram-sha-256\nauth_file = {users}\npool_mode = transaction\n"
             "server_round_robin = 1\nserver_login_retry = 1\n"
@@ -138,6 +138,8 @@ class PostgreSQL(Store):
     n_standbys: asynchronous ones, unless the settings say otherwise. The URL lists them.
     settings:   server parameters.
     """
+
+    pooled_database = "*"
 
     def __init__(self, folder=None, pooler=False, n_standbys=0, settings=None):
         super().__init__(folder)

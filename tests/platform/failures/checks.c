@@ -2,6 +2,7 @@
 #include "platform/failures/checks.h"
 
 #include <poll.h>
+#include <string.h>
 
 #include "platform/failures/faults.h"
 
@@ -28,6 +29,9 @@ bool check_result(struct fixture *fx, int rc, int wanted)
 
     if (rc == wanted)
         return true;
+    /* OpenSSL reports a failed allocation during its verification as an untrusted certificate. */
+    if (rc == PAWL_EADDRESS && seen.may_fail && strstr(seen.call, "OpenSSL") != NULL)
+        return false;
     if (!fault_injected(fx) &&
         (fx->short_timeouts || pawl_is_lost(rc) || rc == PAWL_EINDETERMINATE) &&
         (is_fault_result(rc) || rc == PAWL_EBUSY)) {
