@@ -153,6 +153,25 @@ def test_slow_login_does_not_use_up_the_time_of_the_first_acquires(actor):
         assert client.got("waiter19").result == "PAWL_EBUSY"
 
 
+@pytest.mark.slow
+def test_login_that_never_ends_does_not_keep_a_try_waiting(actor):
+    """The server accepts the user, and then sends parameters for ever."""
+    authentication_ok, parameter_status = b"R\0\0\0\x08\0\0\0\0", b"S\0\0\0\x08a\0b\0"
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        url = f"postgresql://app@127.0.0.1:{listener.getsockname()[1]}/shop?sslmode=disable"
+        client = actor(url, "ready_ms=0", "command_timeout_ms=500")
+        client.acq("try", wait=0)
+        give_up_at = time.monotonic() + 30
+        with listener.accept()[0] as connection, contextlib.suppress(ConnectionError):
+            connection.recv(1024)
+            connection.sendall(authentication_ok)
+            while not client.find("got"):
+                assert time.monotonic() < give_up_at
+                connection.sendall(parameter_status)
+                time.sleep(0.1)
+        assert client.got("try").result == "PAWL_ECONNECT"
+
+
 @pytest.mark.parametrize("name", each(SERVERS, fast=["redis"]))
 def test_releases_and_close_do_not_wait_for_a_store_that_is_down(name, actor):
     """With this command timeout, each of them would wait for a minute on a slow store."""

@@ -792,6 +792,23 @@ static void waiters_that_time_out_together_share_a_recent_reply(void **state)
     stop();
 }
 
+static void lone_waiter_checks_the_store_despite_a_recent_reply(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    (void)enqueue(0, NULL);
+    int64_t deadline_ns = world.now_ns + 700 * MS;
+    struct job *waiter = job_new(1, 0, 20000 * MS);
+
+    waiter->hold.deadline_ns = deadline_ns;
+    job_start(waiter);
+    run_until(deadline_ns - 600 * MS);
+    int64_t replied_ns = world.clients[1].store.replied_ns;
+    run_until(deadline_ns - 300 * MS);
+    assert_true(world.clients[1].store.replied_ns > replied_ns);
+    stop();
+}
+
 static void wait_that_times_out_during_the_owners_minimum_hold_is_finished(void **state)
 {
     (void)state;
@@ -1300,6 +1317,7 @@ int main(void)
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
         cmocka_unit_test(overloaded_lock_keeps_serving),
         cmocka_unit_test(waiters_that_time_out_together_share_a_recent_reply),
+        cmocka_unit_test(lone_waiter_checks_the_store_despite_a_recent_reply),
         cmocka_unit_test(timeouts_that_are_errors_keep_the_stores_queue_short),
         cmocka_unit_test(crowd_on_a_slow_store_times_out_as_busy),
     };
