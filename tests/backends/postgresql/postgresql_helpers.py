@@ -36,9 +36,9 @@ def check_fails(cursor, token, name=b"k"):
     return code
 
 
-def request(op, name="k"):
+def request(op, name="k", min_token=0):
     """A request of another client, as SQL."""
-    fields = f"'{op}', '{name}', 0, true, repeat('a', 32), 0, 0, 30000, 0, 0, '', NULL"
+    fields = f"'{op}', '{name}', {min_token}, true, repeat('a', 32), 0, 0, 30000, 0, 0, '', NULL"
     return f"({fields})::pawl.request_v1"
 
 

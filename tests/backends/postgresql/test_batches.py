@@ -22,6 +22,30 @@ from pawl_cli import BUSY, pawl, try_lock
 from proxy import Proxy
 
 
+def test_new_name_does_not_make_the_next_name_of_its_batch_look_free(start, actor, connect):
+    server = start()
+    token = actor(server.url).hold("a").token
+    requests = f"{request('create', 'new')}, {request('create', min_token=token)}"
+    cursor = connect(server.url)
+    cursor.execute(
+        f"SELECT reply FROM pawl.current_epoch(),"
+        f"pawl.run_batch(ARRAY[{requests}], {NO_DEADLINE_US}, first_token, 0, NULL)"
+    )
+    _, holder, *_ = cursor.fetchone()[0].splitlines()[2].split(";")
+    assert int(holder.split()[1]) == token
+
+
+def test_new_name_is_searched_once(start, connect):
+    server = start()
+    try_lock(server, code=0)
+    cursor = connect(server.url)
+    cursor.execute(
+        f"SELECT pawl.run_batch(ARRAY[{request('create')}], {NO_DEADLINE_US}, 0, 0, NULL);"
+        "SELECT idx_scan, n_tup_ins FROM pg_stat_xact_user_tables WHERE relname = 'entry'"
+    )
+    assert cursor.fetchone() == (1, 1)
+
+
 @pytest.mark.parametrize("level", ["read committed", "repeatable read"])
 def test_entry_that_commits_last_is_not_overtaken(start, actor, connect, level):
     server = start(settings={"default_transaction_isolation": level})

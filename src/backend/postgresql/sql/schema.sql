@@ -361,19 +361,22 @@ RETURNS SETOF pawl.entry LANGUAGE sql STABLE AS $$
     SELECT * FROM pawl.entry WHERE name = lock_name AND token >= lower_bound ORDER BY token LIMIT 1
 $$;
 
--- Returns a lower bound of the queue's tokens that has few deleted rows above it. If the search is
--- slow, or with must_save, it saves the result for all clients. That needs the advisory lock.
-CREATE OR REPLACE FUNCTION pawl.find_bound(r pawl.request_v1, b pawl.batch, must_save boolean)
-RETURNS bigint LANGUAGE plpgsql AS $$
+-- Returns a lower bound of the queue's tokens that has few deleted rows above it, and whether the
+-- queue is empty. If the search is slow, or with must_save, it saves the bound for all clients.
+-- That needs the advisory lock.
+CREATE OR REPLACE FUNCTION pawl.search_queue(r pawl.request_v1, b pawl.batch, must_save boolean,
+                                             OUT lower_bound bigint, OUT is_empty boolean)
+LANGUAGE plpgsql AS $$
 DECLARE
     slow_at timestamptz := clock_timestamp() + interval '2 ms';
     saved   bigint;
     front   bigint;
 BEGIN
-    SELECT latest, (SELECT token FROM pawl.first_row(r.name, greatest(latest, r.min_token)))
-    INTO saved, front
-    FROM (SELECT (SELECT min_token FROM pawl.bound WHERE name = r.name AND epoch = b.epoch
-                  ORDER BY min_token DESC LIMIT 1) OFFSET 0) known (latest);
+    SELECT min_token INTO saved FROM pawl.bound WHERE name = r.name AND epoch = b.epoch
+    ORDER BY min_token DESC LIMIT 1;
+    SELECT token INTO front FROM pawl.entry
+    WHERE name = r.name AND token >= greatest(saved, r.min_token) ORDER BY token LIMIT 1;
+    is_empty := NOT FOUND;
 
     -- A request without an owner only looks, and must create nothing.
     IF r.id IS NOT NULL AND (must_save OR clock_timestamp() >= slow_at) THEN
@@ -383,7 +386,7 @@ BEGIN
             FOR UPDATE SKIP LOCKED));
         INSERT INTO pawl.bound VALUES (b.epoch, front, b.now, r.name);
     END IF;
-    RETURN greatest(front, saved, r.min_token);
+    lower_bound := greatest(front, saved, r.min_token);
 END $$;
 
 -- The rows up to this token hold the lock. It reads no further than the first waiter.
@@ -506,19 +509,25 @@ BEGIN
 END $$;
 
 -- A create in an empty queue, which is the usual case, takes one statement. Otherwise returns NULL.
-CREATE OR REPLACE FUNCTION pawl.begin_queue(r pawl.request_v1, b pawl.batch) RETURNS text
-LANGUAGE plpgsql AS $$
+-- With is_known_empty, it does not search again: no row can appear under the advisory lock (rule 1).
+CREATE OR REPLACE FUNCTION pawl.begin_queue(r pawl.request_v1, b pawl.batch, is_known_empty boolean)
+RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     new_token bigint := pawl.next_token(r.min_token - 1, b.lead_us);
     lease_end timestamptz := b.now + r.lease_ms * interval '1 ms';
 BEGIN
     IF new_token IS NULL THEN
         RETURN 'again 0';
+    ELSIF is_known_empty THEN
+        INSERT INTO pawl.entry
+        VALUES (new_token, new_token, lease_end, r.mode, r.permits, r.name, r.id, b.channel, r.value,
+                new_token);
+    ELSE
+        INSERT INTO pawl.entry
+        SELECT new_token, new_token, lease_end, r.mode, r.permits, r.name, r.id, b.channel, r.value,
+               new_token
+        WHERE NOT EXISTS (SELECT FROM pawl.entry WHERE name = r.name AND token >= r.min_token);
     END IF;
-    INSERT INTO pawl.entry
-    SELECT new_token, new_token, lease_end, r.mode, r.permits, r.name, r.id, b.channel, r.value,
-           new_token
-    WHERE NOT EXISTS (SELECT FROM pawl.entry WHERE name = r.name AND token >= r.min_token);
     RETURN CASE WHEN FOUND THEN format('written %1$s;%2$s %1$s %1$s %3$s %4$s %5$s', new_token,
                                        r.id, r.mode, r.permits, r.lease_ms) END;
 END $$;
@@ -838,6 +847,8 @@ DECLARE
     replies    text[];
     must_sweep integer;
     must_save  boolean;
+    queue      record;
+    is_empty   boolean;
 BEGIN
     SELECT * INTO server FROM pawl.current_epoch() JOIN pawl.state USING (first_token);
     IF NOT FOUND OR server.history IS NULL AND client_recovery_ms > 0 THEN
@@ -878,7 +889,11 @@ BEGIN
         must_save := r.op = 'create' AND r.min_token > 0 AND random() < 0.002;
         IF (must_save OR r.min_token < pawl.unix_us(b.now) + b.lead_us - 10000000)
            AND r.op <> 'renew' AND (r.op = 'peek' OR (r.name = ANY (busy_names)) IS NOT TRUE) THEN
-            r.min_token := pawl.find_bound(r, b, must_save);
+            queue := pawl.search_queue(r, b, must_save);
+            r.min_token := queue.lower_bound;
+            is_empty := queue.is_empty;
+        ELSE
+            is_empty := NULL; -- unknown
         END IF;
 
         IF r.op = 'peek' THEN
@@ -891,7 +906,7 @@ BEGIN
             reply := pawl.update_entry(r, b);
         ELSE
             reply := coalesce(CASE WHEN r.op = 'create' AND b.recovery_end IS NULL
-                                   THEN pawl.begin_queue(r, b) END,
+                                   THEN pawl.begin_queue(r, b, is_empty IS TRUE) END,
                               pawl.read_queue(r, b, expires_rows => true));
             IF reply = 'again 0' THEN -- the epoch has ended
                 busy_names := ARRAY(SELECT name FROM unnest(requests));
