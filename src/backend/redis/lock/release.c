@@ -3,7 +3,6 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include <pawl.h>
 
@@ -124,12 +123,9 @@ static void on_reply(struct pawli_request *req)
 
 static void send_release(struct pawli_redis_hold *hold)
 {
-    const struct pawli_redis_hold *successor = pawli_wait_queue_first(hold->store, hold->key);
-
     pawli_loop_timer_clear(hold->store->loop, &hold->timer);
     hold->req = pawli_redis_hold_request(hold, PAWLI_OP_RELEASE, on_reply);
-    if (successor != NULL)
-        memcpy(hold->req.successor_id, successor->base.id, sizeof hold->req.successor_id);
+    pawli_wait_queue_name_successors(hold);
     hold->req.subscriber = pawli_redis_node_of(hold)->subscriber_name;
     hold->req.release.tombstone = hold->tombstone;
     hold->req.release.min_hold_ms = hold->canceled ? 0 : hold->base.min_hold_ms;

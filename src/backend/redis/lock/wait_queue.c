@@ -46,8 +46,9 @@ struct pawli_wait_queue {
      * has a reference to its hold. */
     struct pawli_heartbeat_item *items;
     int64_t heartbeat_started_ns;
-    bool repeat;      /* send another one as soon as it completes */
-    size_t n_granted; /* how many grants the last one found */
+    int64_t full_heartbeat_due_ns; /* see heartbeat_size() */
+    bool repeat;                   /* send another one as soon as it completes */
+    size_t n_granted;              /* how many grants the last one found */
     int last_error;
 };
 
@@ -119,6 +120,11 @@ static struct pawli_redis_hold *waiter_at(struct pawli_list *link)
     return PAWLI_CONTAINER(link, struct pawli_redis_hold, queue_link);
 }
 
+static size_t count_permits(const struct pawli_hold *hold)
+{
+    return hold->mode == PAWL_MODE_SEMAPHORE ? (size_t)hold->limit : 1;
+}
+
 static int64_t *usual_turn_of(const struct pawli_redis_hold *hold)
 {
     return &hold->store->usual_turns_ns[hold->key->slot % PAWLI_USUAL_TURNS];
@@ -168,6 +174,10 @@ static void apply_heartbeat(struct pawli_wait_queue *queue, const struct pawli_r
      * this heartbeat did not cover, have probably dropped out too. */
     if (code == PAWL_ENOTLOCKED)
         queue->repeat = true;
+    /* A waiter keeps an error until a later heartbeat covers it, and would report that error at its
+     * timeout although the server has recovered. */
+    if (code == PAWL_ENOTLOCKED || pawli_is_error(code))
+        queue->full_heartbeat_due_ns = 0;
     queue->on_heartbeat(waiter->arg, code, waiter, req);
 }
 
@@ -221,17 +231,34 @@ static const char *heartbeat_name(const struct pawli_redis_hold *first,
     return name != NULL && name[0] == PAWLI_POLLING_PREFIX[0] ? name : node->subscriber_name;
 }
 
+/* Returns how many waiters the next heartbeat covers at most.
+ *
+ * A hot lock needs a heartbeat for most handoffs, and the server examines each waiter in it. So a
+ * full heartbeat is sent at most twice per period. The others cover only the waiters that can have
+ * a grant: the first one of a mutex, one for each permit of a semaphore, or all readers. */
+static size_t heartbeat_size(struct pawli_wait_queue *queue)
+{
+    const struct pawli_hold *first = &waiter_at(queue->waiters.next)->base;
+    size_t n_full = MIN(MAX(4 * queue->n_granted, COVERED_MIN), COVERED_MAX);
+    int64_t now_ns = pawli_boot_ns();
+
+    if (now_ns < queue->full_heartbeat_due_ns && first->mode != PAWL_MODE_SHARED)
+        return MIN(n_full, count_permits(first));
+    queue->full_heartbeat_due_ns = now_ns + queue->period_ns / 2;
+    return n_full;
+}
+
 static void send_heartbeat(struct pawli_wait_queue *queue)
 {
     struct pawli_list *link = queue->waiters.next;
     struct pawli_node *node = pawli_redis_node_of(waiter_at(link));
-    size_t n_max = MIN(MAX(4 * queue->n_granted, COVERED_MIN), COVERED_MAX);
-    size_t n = 1;
+    size_t n = 1, n_max;
 
     pawli_subscriber_check(&node->subscriber);
     queue->repeat = queue->items != NULL;
     if (queue->repeat)
         return;
+    n_max = heartbeat_size(queue);
     for (; link->next != &queue->waiters && n < n_max; link = link->next)
         n++;
     if (node->subscriber_name != NULL)
@@ -258,7 +285,7 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
         waiter->hold.id = memcpy(waiter->hold_id, hold->base.id, sizeof waiter->hold_id);
         hold->refs++;
         if (hold->is_next)
-            memcpy(queue->heartbeat.successor_id, hold->base.id, sizeof hold->base.id);
+            memcpy(queue->heartbeat.successor_ids, hold->base.id, sizeof hold->base.id);
         hold->is_next = false;
     }
     pawli_redis_send(queue->store, &queue->heartbeat);
@@ -366,12 +393,30 @@ int pawli_wait_queue_error(const struct pawli_wait_queue *queue)
     return MIN(queue->last_error, 0);
 }
 
-struct pawli_redis_hold *pawli_wait_queue_first(struct pawli_redis_store *store,
-                                                const struct pawli_key *key)
+static struct pawli_redis_hold *first_waiter(struct pawli_redis_store *store,
+                                             const struct pawli_key *key)
 {
     struct pawli_wait_queue *queue = store->queues.n > 0 ? find_queue(store, key) : NULL;
 
     return queue != NULL ? waiter_at(queue->waiters.next) : NULL;
+}
+
+void pawli_wait_queue_name_successors(struct pawli_redis_hold *releasing)
+{
+    const struct pawli_redis_hold *first = first_waiter(releasing->store, releasing->key);
+    size_t n_left = MIN(count_permits(&releasing->base), PAWLI_SUCCESSORS_MAX);
+    char *end = releasing->req.successor_ids;
+
+    if (first == NULL)
+        return;
+    FOR_EACH (struct pawli_redis_hold, waiter, &first->queue->waiters, queue_link) {
+        memcpy(end, waiter->base.id, PAWLI_ID_LEN);
+        end += PAWLI_ID_LEN;
+        *end++ = ' ';
+        if (--n_left == 0)
+            break;
+    }
+    end[-1] = '\0';
 }
 
 void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold)
@@ -392,7 +437,7 @@ void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold)
 
 void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key)
 {
-    struct pawli_redis_hold *first = pawli_wait_queue_first(store, key);
+    struct pawli_redis_hold *first = first_waiter(store, key);
 
     /* Without Pub/Sub, only a heartbeat finds out whether the release admitted the waiters. */
     if (first != NULL && pawli_redis_node_of(first)->subscription == PAWLI_SUBSCRIPTION_POLLING)

@@ -43,9 +43,10 @@ bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on
 void pawli_wait_queue_leave(struct pawli_redis_hold *hold);
 void pawli_wait_queue_poll(struct pawli_redis_hold *hold);
 
-/* Returns this client's first waiter for the lock @key, or NULL. */
-struct pawli_redis_hold *pawli_wait_queue_first(struct pawli_redis_store *store,
-                                                const struct pawli_key *key);
+/* Names this client's first waiters in the release request of a hold, so that the server can hand
+ * them the full lease. A semaphore's release names one waiter per permit, because the first waiters
+ * may already be served by other releases that are in flight. */
+void pawli_wait_queue_name_successors(struct pawli_redis_hold *releasing);
 /* Returns the send time of the heartbeat in flight, or PAWLI_NEVER. */
 int64_t pawli_wait_queue_pending_since_ns(const struct pawli_wait_queue *queue);
 /* Returns the error of the last heartbeat, or 0. */

@@ -339,7 +339,7 @@ static void put_script(struct call *call)
         begin_with_lock_keys(call, 1 + req->heartbeat.n);
         pawli_command_fields(cmd, TEXTS(settings, or_empty(req->subscriber),
                                         PAWLI_DECIMAL(min_token(call)),
-                                        PAWLI_DECIMAL(times->latency_us), req->successor_id));
+                                        PAWLI_DECIMAL(times->latency_us), req->successor_ids));
         for (size_t i = 0; i < req->heartbeat.n; i++)
             put_hold(cmd, &req->heartbeat.items[i].hold);
         break;
@@ -349,7 +349,7 @@ static void put_script(struct call *call)
             cmd, TEXTS(settings, or_empty(req->subscriber), PAWLI_DECIMAL(min_token(call)),
                        PAWLI_DECIMAL(req->release.min_hold_ms),
                        PAWLI_DECIMAL(req->release.tombstone ? times->tombstone_us : 0),
-                       req->successor_id));
+                       req->successor_ids));
         for (; req != NULL; req = pawli_request_next_in_batch(req))
             put_hold(cmd, &req->hold);
         break;

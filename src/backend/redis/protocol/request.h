@@ -163,6 +163,8 @@ struct pawli_routing {
     int64_t retry_until_ns; /* 0 before the first retry */
 };
 
+#define PAWLI_SUCCESSORS_MAX 8
+
 /* The caller keeps it, and everything it points to, until done has run. */
 struct pawli_request {
     /* Set by the caller. */
@@ -173,8 +175,9 @@ struct pawli_request {
     const struct pawli_key *key; /* selects the node; NULL for COMMAND */
     const char *subscriber;      /* this client's name in wait queues, or NULL */
     int64_t deadline_ns;         /* the server grants nothing after this local time; 0: none */
-    /* RELEASE and HEARTBEAT: the waiter that may be handed the full lease, or "". */
-    char successor_id[PAWLI_ID_LEN + 1];
+    /* The hold ids of the waiters that may be handed the full lease, separated by spaces. A RELEASE
+     * can name several, and a HEARTBEAT one. */
+    char successor_ids[PAWLI_SUCCESSORS_MAX * (PAWLI_ID_LEN + 1)];
     struct pawli_hold_args hold;
     union {
         struct pawli_release_args release;

@@ -88,6 +88,16 @@ def test_readers_enter_together_and_in_order(lock):
     assert lock.request(6, READ, wait=True) == QUEUED
 
 
+@pytest.mark.parametrize(("named", "is_full"), [([3], True), ([9, 3], True), ([4], False)], ids=str)
+def test_permit_has_the_full_lease_only_for_a_waiter_that_the_release_names(lock, named, is_full):
+    for number in (1, 2, 3, 4):
+        lock.request(number, TWO_PERMITS, wait=True)
+    reply = lock.release(1, 1, subscriber="sub", successor=" ".join(map(hold_id, named)))
+    assert list(lock.holders()) == [2, 3]
+    assert reply[3].endswith(b" full") == is_full
+    assert (lock.ttl(3) > LEASE / 2) == is_full
+
+
 def test_retries_count_once(lock):
     assert [lock.request(n, READ, owner=1) for n in (1, 2, 2)] == [0, 0, 0]
     assert [lock.unlock(n, owner=1) for n in (2, 2, 1)] == [STILL_HELD, NOT_OWNER, 0]

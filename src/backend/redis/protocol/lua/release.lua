@@ -10,8 +10,8 @@
 -- While a cluster slot migrates, the lock is the only key. Heartbeats serve the queue later.
 local lock, queue, heartbeats, tombstones, marker = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[6]
 -- subscriber is that of the calling client. tombstone_until_us is 0 if no tombstone is needed.
--- successor_id is the hold id of that client's first waiter for this lock, or ''.
-local settings, subscriber, min_token, min_hold_ms, tombstone_until_us, successor_id =
+-- successor_ids are the hold ids of that client's first waiters for this lock, separated by spaces.
+local settings, subscriber, min_token, min_hold_ms, tombstone_until_us, successor_ids =
   struct.unpack('ssssss', ARGV[1])
 local n_requests = #ARGV - 1
 local _, mode, waiting_subscriber, _, count_field, grant_field, _, ttl_ms =
@@ -54,7 +54,7 @@ if queue and not recovering and not has_failed and
    (was_plain or redis.pcall('EXISTS', queue, heartbeats) ~= 0) then
   --@import new_context, hand_off
   local context = new_context(KEYS, subscriber, n_requests, min_token, now_us, now_text)
-  context.successor_id = successor_id
+  context.successor_ids = successor_ids
   local outcome
   if was_plain then
     outcome = hand_off(context)

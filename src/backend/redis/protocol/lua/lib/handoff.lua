@@ -1,9 +1,9 @@
 -- Handoff: a script that frees a lock, or finds room in it, grants it to the first live waiters.
 --
 -- A waiter may be frozen, so its grant is provisional: it is short, and the waiter confirms it with
--- a heartbeat before its work starts. To save that round trip, a client can name its waiter as the
--- successor of an exclusive holder, which then gets the full lease at once. It does so in its own
--- release, or in a heartbeat after a notification that the waiter is next.
+-- a heartbeat before its work starts. To save that round trip, a client can name its waiter as a
+-- successor, which then gets the full lease at once. It does so in its own release of a mutex or a
+-- semaphore. For a mutex, it also does so in a heartbeat, once notified that the waiter is next.
 
 -- A successor that freezes blocks the lock for a lease. After longer work than this, one round trip
 -- is not worth that risk.
@@ -96,9 +96,13 @@ local function record_successor(context, hold_id)
   redis.call('ZADD', context.heartbeats, context.now_text, '@' .. hold_id)
 end
 
+local function is_named_by_release(context, hold_id)
+  return string.find(context.successor_ids or '', hold_id, 1, true) ~= nil
+end
+
 -- Returns whether a waiter is the successor, and removes what record_successor has stored.
 local function take_successor(context, hold_id)
-  if hold_id == context.successor_id then return true end
+  if is_named_by_release(context, hold_id) then return true end
   local named_us = redis.call('ZSCORE', context.heartbeats, '@' .. hold_id)
   if not named_us then return false end
   redis.call('ZREM', context.heartbeats, '@' .. hold_id)
@@ -125,7 +129,11 @@ local function list_admissible_waiters(context, record, n_max)
     local waiter = parse_hold(entry)
     if not admits(planned, waiter) then break end
     if #waiters == n_max then return waiters, UNFINISHED, waiter end
-    waiter.entry, waiter.ttl_ms = entry, provisional_ms(context, waiter.subscriber, waiter.ttl_ms)
+    waiter.entry = entry
+    waiter.is_successor = waiter.mode == SEMAPHORE_MODE and is_named_by_release(context, waiter.id)
+    if not waiter.is_successor then
+      waiter.ttl_ms = provisional_ms(context, waiter.subscriber, waiter.ttl_ms)
+    end
     waiters[#waiters + 1], planned = waiter, after_grant(planned, waiter)
   end
   return waiters, MUST_WAIT
@@ -139,7 +147,9 @@ local function grant_to_waiters(context, record, entries, holds)
   if redis.pcall('ZREM', context.queue, entries[1]) ~= 1 then return false end
   if holds[1] and grant_in_group(context, record, holds) then return false end
   if entries[2] then redis.call('ZREM', context.queue, unpack(entries, 2)) end
-  for _, hold in ipairs(holds) do announce_grant(context, hold.subscriber, hold.id, hold.token) end
+  for _, hold in ipairs(holds) do
+    announce_grant(context, hold.subscriber, hold.id, hold.token, hold.is_successor)
+  end
   return true
 end
 
