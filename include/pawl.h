@@ -379,6 +379,9 @@ int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 #define PAWL_CAP_DETACH 0x020u       /* pawl_release_detached() */
 #define PAWL_CAP_EXTEND 0x040u       /* pawl_lock_extend() */
 #define PAWL_CAP_ASSERT_HELD 0x080u  /* pawl_lock_assert_sql() */
+/* A try (PAWL_NO_WAIT) gets a free lock as quickly as an acquire that may wait. On other stores, a
+ * try first reads the wait queue, which takes one more request. */
+#define PAWL_CAP_FAST_TRY 0x100u
 
 /**
  * Get the optional features that the client's store supports.

@@ -126,7 +126,9 @@ class Connection:
         self._pointer: native.ClientPointer | None = native.ClientPointer()
         check(native.client_open(url, options, self._pointer))
         self._address = self._pointer.value
-        self.is_fifo = bool(native.client_capabilities(self._pointer) & native.CAP_FIFO)
+        # A wait may begin with a try only if that overtakes no waiter and costs no extra request.
+        needed = native.CAP_FIFO | native.CAP_FAST_TRY
+        self.may_try_first = (native.client_capabilities(self._pointer) & needed) == needed
         _open.add(self)
         try:
             # Not a Thread, whose bookkeeping fails after a late monkey patch or a green fork.

@@ -179,11 +179,11 @@ class Hold:
         a call of libpawl.
         """
         connection, wait_ms = self._connection, options.wait_ms
-        would_overtake = wait_ms != native.NO_WAIT and not connection.is_fifo
+        must_queue = wait_ms != native.NO_WAIT and not connection.may_try_first
         if (
             connection.is_green
             or not connection.store_responds
-            or would_overtake
+            or must_queue
             or 0 < wait_ms < _TRY_TIMEOUT_MS
         ):
             return False

@@ -29,7 +29,7 @@
 
 #define CAPABILITIES                                                                               \
     (PAWL_CAP_FIFO | PAWL_CAP_SHARED_OWNER | PAWL_CAP_DETACH | PAWL_CAP_EXTEND | PAWL_CAP_SHARED | \
-     PAWL_CAP_SEMAPHORE | PAWL_CAP_MIN_HOLD)
+     PAWL_CAP_SEMAPHORE | PAWL_CAP_MIN_HOLD | PAWL_CAP_FAST_TRY)
 
 /* ---- Node events ---- */
 

@@ -27,7 +27,9 @@
 #include "util/timers.h"
 
 #define NODES_MIN 3
-#define CAPABILITIES (PAWL_CAP_SHARED_OWNER | PAWL_CAP_DETACH | PAWL_CAP_EXTEND | PAWL_CAP_MIN_HOLD)
+#define CAPABILITIES                                                                               \
+    (PAWL_CAP_SHARED_OWNER | PAWL_CAP_DETACH | PAWL_CAP_EXTEND | PAWL_CAP_MIN_HOLD |               \
+     PAWL_CAP_FAST_TRY)
 
 /* A node without a run id may be the same server as another one, so it counts as failed. The other
  * reasons for a rejection prove that the URL is wrong, and stop the client. */
