@@ -5,6 +5,7 @@ candidates take turns, and the first round is a warm-up. The .NET peers are rest
 """
 
 import argparse
+import contextlib
 import os
 import re
 import statistics
@@ -20,6 +21,7 @@ os.environ["PAWL_LIBRARY"] = f"{BUILD}/lib/libpawl.so.0"
 import dotnet_sdk  # noqa: E402
 import python_peers  # noqa: E402
 import results  # noqa: E402
+from network import delayed_port  # noqa: E402
 from peer_drivers import cpu_s, tree_cpu_s  # noqa: E402
 from report import table  # noqa: E402
 from stores.postgresql import PostgreSQL  # noqa: E402
@@ -44,22 +46,28 @@ DOTNET_WORKLOADS = {  # name: title, (callers, locks, work in ms, mode...), colu
     ),
     "full": ("16 callers for 4 permits", (16, 1, 0, "semaphore", 4), ["grants_s", "max_wait_ms"]),
 }
+SEMAPHORE_ROUND_TRIP_MS = 0.5
+SEMAPHORE_WORKLOADS = {  # title: clients, callers
+    "4 permits, 5 ms of work, 16 callers in one client": (1, 16),
+    "4 permits, 5 ms of work, 32 callers in 4 clients": (4, 32),
+}
 LIBRARIES_WITH_MODES = ["pawl", "DistributedLock"]
 POSTGRESQL_WORKLOADS = [  # the hot lock comes last, because it connects the other clients
     ("One caller", (1, 1, 0), ["grants_s", "server_us"]),
     ("64 callers, 64 locks", (64, 64, 0), ["grants_s", "server_us", "client_us", "connections"]),
+    ("64 callers, unique names", (64, 0, 0), ["grants_s", "server_us", "client_us"]),
     ("Hot lock, 32 callers", (32, 1, 0), ["grants_s", "max_wait_ms"]),
 ]
 
 
 class DotnetDriver(subprocess.Popen):
-    def __init__(self, server, *arguments):
+    def __init__(self, server, *arguments, **environment):
         super().__init__(
             [dotnet_sdk.find(), dotnet_sdk.assembly("Bench"), *arguments],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
-            env={**os.environ, **dotnet_sdk.ENVIRONMENT},
+            env={**os.environ, **dotnet_sdk.ENVIRONMENT, **environment},
         )
         self.server = server
 
@@ -91,8 +99,8 @@ class DotnetDriver(subprocess.Popen):
 class RedisDriver(DotnetDriver):
     libraries = ["pawl", "DistributedLock", "RedLock.net", "hash-recipe"]
 
-    def __init__(self, server):
-        super().__init__(server, "redis", f"127.0.0.1:{server.port}")
+    def __init__(self, server, port, *arguments, **environment):
+        super().__init__(server, "redis", f"127.0.0.1:{port}", *arguments, **environment)
 
     def server_cpu_s(self):
         return cpu_s(self.server)
@@ -185,7 +193,7 @@ def compare_dotnet_with_c(driver, seconds, rounds):
 
 def compare_dotnet(server, parts, args):
     workloads = {}
-    with RedisDriver(server) as driver:
+    with RedisDriver(server, server.port) as driver:
         driver.warm_up()
         for part in parts:
             if part == "c":
@@ -194,6 +202,19 @@ def compare_dotnet(server, parts, args):
                 workloads |= compare_dotnet_peers(
                     driver, DOTNET_WORKLOADS[part], args.seconds, args.rounds
                 )
+    return workloads
+
+
+def compare_full_semaphores(server, args):
+    # The four holders sleep on threads of the pool. Without more threads, replies would wait.
+    threads = {"DOTNET_ThreadPool_ForceMinWorkerThreads": f"{os.cpu_count() + 4:x}"}
+    workloads = {}
+    with contextlib.ExitStack() as stack:
+        port = delayed_port(stack, server, server.port, SEMAPHORE_ROUND_TRIP_MS)
+        for title, (clients, callers) in SEMAPHORE_WORKLOADS.items():
+            description = title, (callers, 1, 5, "semaphore", 4), ["grants_s", "max_wait_ms"]
+            with RedisDriver(server, port, str(clients), **threads) as driver:
+                workloads |= compare_dotnet_peers(driver, description, args.seconds, args.rounds)
     return workloads
 
 
@@ -207,7 +228,8 @@ def compare_on_postgresql(args):
 
 
 def main():
-    known = [*DOTNET_WORKLOADS, "c", "postgresql", "python"]
+    other_groups = ["semaphore", "postgresql", "python"]
+    known = [*DOTNET_WORKLOADS, "c", *other_groups]
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", help=f"any of {', '.join(known)}; default all")
     parser.add_argument("--seconds", type=float, default=2, help="length of one measurement")
@@ -216,13 +238,13 @@ def main():
     parser.add_argument(
         "--save",
         action="store_true",
-        help="write results/dotnet.json, postgresql.json and python.json",
+        help="write results/dotnet.json, semaphore.json, postgresql.json and python.json",
     )
     args = parser.parse_args()
     if unknown := set(args.parts) - set(known):
         parser.error(f"unknown part {', '.join(unknown)}; choose from {', '.join(known)}")
     parts, groups = args.parts or known, {}
-    dotnet_parts = [part for part in parts if part not in ("postgresql", "python")]
+    dotnet_parts = [part for part in parts if part not in other_groups]
     if args.save and dotnet_parts and set(DOTNET_WORKLOADS) - set(parts):
         parser.error(f"--save needs all of {', '.join(DOTNET_WORKLOADS)}, or none of them")
     if parts != ["python"] and not args.no_build:
@@ -232,6 +254,8 @@ def main():
     with RedisServer(tcp=True) as server:
         if dotnet_parts:
             groups["dotnet"] = compare_dotnet(server, dotnet_parts, args)
+        if "semaphore" in parts:
+            groups["semaphore"] = compare_full_semaphores(server, args)
         if "python" in parts:
             groups["python"] = python_peers.compare(
                 f"redis://127.0.0.1:{server.port}", args.seconds, args.rounds

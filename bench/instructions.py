@@ -24,16 +24,19 @@ from stores.redis import RedisServer  # noqa: E402
 GRANTS = 320
 HELD_LOCKS = 256
 RENEWAL_INTERVAL_S = 3.5
-WORKLOADS = {  # name: callers, locks, mode
+WORKLOADS = {  # name: callers, locks (0: a new name each time), mode, clients (default: 1)
     "Acquire and release": (16, 16, "exclusive"),
+    "The same with unique names": (16, 0, "exclusive"),
     "The same with a nested acquire": (16, 16, "nested"),
     "Join and handoff": (8, 1, "exclusive"),
+    "Join and handoff, 64 callers in 4 clients": (64, 1, "exclusive", 4),
     "Reader, alone": (16, 16, "shared"),
     "Reader, one of 8": (8, 1, "shared"),
     "Reader, one of 64": (64, 1, "shared"),
     "Semaphore, alone": (16, 16, "semaphore"),
     "Semaphore, 8 callers for 4 permits": (8, 1, "semaphore"),
     "Semaphore, 16 callers for 4 permits": (16, 1, "semaphore"),
+    "Semaphore, 64 callers in 4 clients": (64, 1, "semaphore", 4),
 }
 
 
@@ -63,13 +66,13 @@ class ProfiledServer(RedisServer):
         return count
 
 
-def per_grant(server, url, callers, locks, mode):
+def per_grant(server, url, callers, locks, mode, clients=1):
     with Driver("pawl-async") as driver:
         # The first run connects.
         for grants in (2 * callers, GRANTS):
             server.take_count()
             driver.request(
-                "run", "pawl-async", url, mode, callers, locks, 1, 60000, 0, mode, grants
+                "run", "pawl-async", url, mode, callers, locks, clients, 60000, 0, mode, grants
             )
         return server.take_count() / GRANTS
 

@@ -49,7 +49,9 @@ COLUMNS = {
     "connections": "Connections",
 }
 GROUPS = {
+    "web": "ASP.NET Core",
     "dotnet": ".NET",
+    "semaphore": ".NET",
     "flash_sale": "Flash sale",
     "shop": "Carts during a sale",
     "python": "Python",

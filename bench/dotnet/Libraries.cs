@@ -79,6 +79,20 @@ static class Libraries
         };
     }
 
+    /// <summary>Each library has several clients, with separate connections.</summary>
+    public static Dictionary<string, Library> OnRedis(string address, int clientCount)
+    {
+        var clients = Enumerable.Range(0, clientCount).Select(_ => OnRedis(address)).ToArray();
+        return clients[0].Keys.ToDictionary(library => library, library =>
+            new Library(Spread(library), Semaphore: permits => Spread(library, "semaphore", $"{permits}")));
+
+        Acquire Spread(string library, params string[] mode)
+        {
+            var acquires = Array.ConvertAll(clients, libraries => libraries[library].In(mode));
+            return (name, client) => acquires[client % clientCount](name, client);
+        }
+    }
+
     /// <summary>A script that sets all keys or none, with polling and without renewal.</summary>
     sealed class ScriptLock(IDatabase database, RedisKey[] keys) : IAsyncDisposable
     {

@@ -1,14 +1,27 @@
-// usage: Bench redis|postgresql ADDRESS. Reads commands and prints one line of numbers for each. See ../bindings.py.
+// usage: Bench web ADDRESS PORT. Serves the endpoints of OrdersController.cs. See ../web.py.
+//        Bench redis|postgresql ADDRESS [REDIS_CLIENTS]. Reads commands and prints one line of numbers for each. See ../bindings.py.
 //   waits                                        threads that 10,000 pending waits add
 //   run LIBRARY CALLERS LOCKS WORK_MS SECONDS    grants, grants within SECONDS, seconds, longest wait in ms, bytes allocated
 //   run ... shared, run ... semaphore PERMITS    the same for readers, or for a semaphore
 //   crowd LIBRARY RATE WORK_MS WAIT_SECONDS      grants per second and store errors; see ../flash_sale.py
 //   shop LIBRARY SALE_RATE RATE WORK_MS SKU...   carts with and without the products on sale; see Shop.cs
+// With 0 LOCKS, each acquire has a new name.
 // Each caller acquires at least once, so 0 seconds means exactly once. The callers of one lock use different clients, if there are several.
 using System.Diagnostics;
 using Pawl;
 
-var libraries = args[0] == "redis" ? Libraries.OnRedis(args[1]) : Libraries.OnPostgreSql(args[1]);
+if (args is ["web", var redis, var port])
+{
+    OrdersController.Serve(redis, port);
+    return;
+}
+var libraries = args switch
+{
+    ["redis", var address] => Libraries.OnRedis(address),
+    ["redis", var address, var clients] => Libraries.OnRedis(address, int.Parse(clients)),
+    _ => Libraries.OnPostgreSql(args[1]),
+};
+var uniqueNames = 0;
 while (Console.ReadLine()?.Split() is { } words)
 {
     Console.WriteLine(words switch
@@ -59,11 +72,12 @@ string Run(Acquire acquire, int callers, int names, int workMs, double seconds)
     var clock = Stopwatch.StartNew();
     var results = Task.WhenAll(Enumerable.Range(0, callers).Select(caller => Task.Run(async () =>
     {
-        var (name, grants, grantsInTime, longestWaitMs) = ($"k:{caller % names}", 0, 0, 0.0);
+        var (fixedName, client) = names > 0 ? ($"k:{caller % names}", caller / names) : (null, 0);
+        var (grants, grantsInTime, longestWaitMs) = (0, 0, 0.0);
         do
         {
             var start = clock.Elapsed;
-            await using var handle = await acquire(name, client: caller / names);
+            await using var handle = await acquire(fixedName ?? $"order:{Interlocked.Increment(ref uniqueNames)}", client);
             longestWaitMs = Math.Max(longestWaitMs, (clock.Elapsed - start).TotalMilliseconds);
             grants++;
             if (clock.Elapsed.TotalSeconds < seconds)

@@ -17,6 +17,7 @@ enum { LEASE_MS = 10000, PERMITS = 4, WRITE_EVERY = 10 };
 
 struct workload {
     const char *mode;
+    const char *unique_prefix; /* if each acquire has a new name, otherwise NULL */
     int hold_ms;
     int64_t end_us;
     atomic_int acquires_left;
@@ -44,6 +45,7 @@ struct caller {
 static struct pawl_client *clients[CLIENTS_MAX];
 static struct pawl_lock *held[HELD_MAX];
 static int n_held;
+static atomic_int n_unique_names;
 
 static void require(bool condition, const char *message)
 {
@@ -97,6 +99,8 @@ static struct pawl_lock_options begin_acquire(struct caller *c)
 {
     struct pawl_lock_options options = { PAWL_SIZE };
 
+    if (c->load->unique_prefix != NULL)
+        (void)snprintf(c->key, sizeof c->key, "%s-%d", c->load->unique_prefix, n_unique_names++);
     options.owner = c->owner;
     if (strcmp(c->load->mode, "semaphore") == 0) {
         options.mode = PAWL_MODE_SEMAPHORE;
@@ -202,9 +206,9 @@ static void *run_dispatcher(void *arg)
 static void run_workload(bool async, const char *url, const char *key, char *args)
 {
     int n_callers = next_number(&args, 1, CALLERS_MAX);
-    int n_keys = next_number(&args, 1, CALLERS_MAX);
+    int n_keys = next_number(&args, 0, CALLERS_MAX);
     int n_clients = next_number(&args, 1, CLIENTS_MAX);
-    struct workload load = { 0 };
+    struct workload load = { .unique_prefix = n_keys == 0 ? key : NULL };
     struct caller callers[CALLERS_MAX];
     struct dispatcher dispatchers[CLIENTS_MAX];
     int64_t max_wait_us = 0;
@@ -221,7 +225,8 @@ static void run_workload(bool async, const char *url, const char *key, char *arg
         *c = (struct caller){ .load = &load, .client = clients[i % n_clients], .id = i };
         c->dispatcher = &dispatchers[i % n_clients];
         c->dispatcher->n_active++;
-        (void)snprintf(c->key, sizeof c->key, "%s-%d", key, i % n_keys);
+        if (n_keys > 0)
+            (void)snprintf(c->key, sizeof c->key, "%s-%d", key, i % n_keys);
         if (async && strcmp(load.mode, "nested") == 0)
             require_ok(pawl_owner_new(NULL, &c->owner));
         if (async)

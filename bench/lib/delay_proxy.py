@@ -16,7 +16,8 @@ async def forward(reader, writer, delay_s):
 async def serve(from_client, to_client):
     from_server, to_server = await asyncio.open_connection("127.0.0.1", sys.argv[2])
     await asyncio.gather(
-        forward(from_client, to_server, 0), forward(from_server, to_client, int(sys.argv[3]) / 1000)
+        forward(from_client, to_server, 0),
+        forward(from_server, to_client, float(sys.argv[3]) / 1000),
     )
 
 
