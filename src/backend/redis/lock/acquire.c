@@ -237,6 +237,7 @@ static void report_grant(struct pawli_redis_hold *hold, const struct pawli_wait_
                                       .hard_deadline_ms = reply->hard_deadline_ms };
     }
     hold->waiter = (struct pawli_waiter_args){ 0 };
+    pawli_wait_queue_granted(hold);
     pawli_redis_hold_granted(hold, &grant);
 }
 

@@ -235,7 +235,8 @@ static const char *heartbeat_name(const struct pawli_redis_hold *first,
  *
  * A hot lock needs a heartbeat for most handoffs, and the server examines each waiter in it. So a
  * full heartbeat is sent at most twice per period. The others cover only the waiters that can have
- * a grant: the first one of a mutex, one for each permit of a semaphore, or all readers. */
+ * a grant: the first one of a mutex, one for each permit of a semaphore, or all readers. They
+ * add one waiter that is still queued, because a client that polls needs that waiter's position. */
 static size_t heartbeat_size(struct pawli_wait_queue *queue)
 {
     const struct pawli_hold *first = &waiter_at(queue->waiters.next)->base;
@@ -243,7 +244,7 @@ static size_t heartbeat_size(struct pawli_wait_queue *queue)
     int64_t now_ns = pawli_boot_ns();
 
     if (now_ns < queue->full_heartbeat_due_ns && first->mode != PAWL_MODE_SHARED)
-        return MIN(n_full, count_permits(first));
+        return MIN(n_full, count_permits(first) + 1);
     queue->full_heartbeat_due_ns = now_ns + queue->period_ns / 2;
     return n_full;
 }
@@ -417,6 +418,24 @@ void pawli_wait_queue_name_successors(struct pawli_redis_hold *releasing)
             break;
     }
     end[-1] = '\0';
+}
+
+void pawli_wait_queue_granted(const struct pawli_redis_hold *hold)
+{
+    const struct pawli_redis_hold *first = first_waiter(hold->store, hold->key);
+    size_t n_left = COVERED_MIN;
+
+    if (first == NULL)
+        return;
+    FOR_EACH (struct pawli_redis_hold, waiter, &first->queue->waiters, queue_link) {
+        if (strcmp(waiter->base.owner, hold->base.owner) == 0) {
+            first->queue->full_heartbeat_due_ns = 0;
+            send_heartbeat(first->queue);
+            return;
+        }
+        if (--n_left == 0)
+            return;
+    }
 }
 
 void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold)

@@ -52,6 +52,9 @@ int64_t pawli_wait_queue_pending_since_ns(const struct pawli_wait_queue *queue);
 /* Returns the error of the last heartbeat, or 0. */
 int pawli_wait_queue_error(const struct pawli_wait_queue *queue);
 
+/* Call when a hold has been granted. Other waiters of its owner can now re-enter the lock, and only
+ * a heartbeat that covers them finds that out. */
+void pawli_wait_queue_granted(const struct pawli_redis_hold *hold);
 /* Call when the work under a hold has ended. A client that polls learns how long turns take. */
 void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold);
 /* Call after this client has released a hold of the lock @key. */

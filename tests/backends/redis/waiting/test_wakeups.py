@@ -341,3 +341,19 @@ class Permissions(harness.Case):
         self.assertEqual(got.result, "PAWL_OK")
         took = got.at - holder.wait("out", "h").at
         self.assert_in_time(took, ONE_HEARTBEAT + 0.2)
+
+
+class Reentry(harness.Case):
+    def test_grant_wakes_another_waiter_of_its_owner(self):
+        """That waiter does not depend on the next periodic heartbeat."""
+        actor = self.actor()
+        owner = actor.query("owner", "job")[0]
+        for key in "abcde":
+            actor.hold(f"{key}.holder", key)
+            for name, its_owner in (("first", owner), ("x", "-"), ("y", "-"), ("again", owner)):
+                self.acq_queued(actor, f"{key}.{name}", key, owner=its_owner)
+            before = self.cpu_wait()
+            actor.release(f"{key}.holder")
+            first, again = actor.got(f"{key}.first"), actor.got(f"{key}.again")
+            self.assertEqual(again.token, first.token)
+            self.assert_in_time(again.at - first.at, harness.HEARTBEAT_S / 2 * harness.SLOW, before)
