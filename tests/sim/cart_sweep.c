@@ -239,7 +239,6 @@ static double least_ratio(const char *title)
     if (fnmatch("last+*/?0 work=20 rtt=50 load=1.5", title, 0) == 0)
         return 0.5;
     if (fnmatch("last+1/10 work=5 rtt=1 load=1.5", title, 0) == 0 ||
-        fnmatch("last+1/3 work=50 rtt=10 load=1.5", title, 0) == 0 ||
         fnmatch("shop-last work=40 rtt=10 load=[12]*", title, 0) == 0)
         return 0.7;
     return 0.8;
@@ -257,8 +256,8 @@ static void compare(struct shape shape, struct timing timing, double load)
 
     struct cell multi = run(settings, false), nested = run(settings, true);
     double ratio = (double)multi.n_served[false] / nested.n_served[false];
-    /* With a long round trip, the most popular ordinary product is itself near its capacity. */
-    double least_share = timing.round_trip_ms > 1 ? 0.98 : 0.99;
+    /* In this cell, the most popular ordinary product is itself near its capacity. */
+    double least_share = fnmatch("shop-two work=40 rtt=10 load=2", title, 0) == 0 ? 0.985 : 0.99;
     bool has_passed =
         ratio >= least_ratio(title) && multi.n_served[true] >= least_share * multi.n_arrived[true];
 
