@@ -6,11 +6,11 @@ take turns, and the first round is a warm-up. DistributedLock is restored from N
 
 import argparse
 import os
+import socket
 import statistics
 import subprocess
 import sys
 import time
-import urllib.request
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -60,7 +60,7 @@ class Application(Member):
         super().__init__(
             [*program, "web", f"127.0.0.1:{redis.port}", self.port],
             Path(redis.folder, "web.log"),
-            self.allocated,
+            lambda: socket.create_connection(("127.0.0.1", self.port)),
             cwd=redis.folder,
             env={
                 **dotnet_sdk.ENVIRONMENT,
@@ -69,19 +69,11 @@ class Application(Member):
             },
         )
 
-    def allocated(self):
-        with urllib.request.urlopen(f"{self.url}/allocated") as reply:
-            return int(reply.read())
-
     def totals(self):
-        return {
-            "client_us": cpu_s(self) * 1e6,
-            "server_us": cpu_s(self.redis) * 1e6,
-            "allocated": self.allocated(),
-        }
+        return {"client_us": cpu_s(self) * 1e6, "server_us": cpu_s(self.redis) * 1e6}
 
     def sample(self, action, connections, work_ms, seconds):
-        """CPU time and allocations are per request."""
+        """CPU time is per request."""
         before = self.totals()
         url = f"{self.url}/{action}/{work_ms}/{time.monotonic_ns()}-"
         output = subprocess.check_output(

@@ -24,7 +24,6 @@ public sealed class OrdersController(ILockProvider pawl, IDistributedLockProvide
             new RedisDistributedSynchronizationProvider(ConnectionMultiplexer.Connect(redis).GetDatabase()));
         var app = builder.Build();
         app.MapControllers();
-        app.MapGet("/allocated", () => GC.GetTotalAllocatedBytes());
         app.Run($"http://127.0.0.1:{port}");
     }
 

@@ -16,7 +16,7 @@ def delayed_port(stack, store, server_port, round_trip_ms):
     stack.enter_context(
         Member(
             [sys.executable, PROXY, port, server_port, round_trip_ms],
-            store.folder / "proxy.log",
+            Path(store.folder, "proxy.log"),
             lambda: socket.create_connection(("127.0.0.1", port)),
         )
     )
