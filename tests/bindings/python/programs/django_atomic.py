@@ -88,6 +88,17 @@ def download(request):
     return StreamingHttpResponse(chunks(), headers={"ETag": '"1"', "Content-Length": "11"})
 
 
+@transaction.non_atomic_requests
+@locks.lock("stock")
+def commit_later(request):
+    """Without ATOMIC_REQUESTS, middleware or the response may still write after the view."""
+
+    def chunks():
+        yield b"held" if others.inspect("stock") else b"free"
+
+    return StreamingHttpResponse(chunks())
+
+
 @locks.lock("order:{request.GET[id]}")
 def order(request):
     return HttpResponse()
@@ -137,6 +148,7 @@ urlpatterns = [
     for name, view in {
         **VIEWS,
         "download": download,
+        "commit-later": commit_later,
         "order": order,
         "computed": computed,
         "thread": sell_beside_a_thread,
@@ -188,6 +200,8 @@ assert held_after_commit == [True] and others.inspect("stock") is None
 with pytest.raises(pawl.LockLost):
     list(Client().get("/download?lose").streaming_content)
 assert others.inspect("stock") is None
+
+assert b"".join(Client().get("/commit-later").streaming_content) == b"held"
 
 assert [get(f"/order{query}") for query in ("", "?id=", "?id=" + "x" * 600, "?id=1")] == [
     400,
