@@ -56,7 +56,7 @@ def test_heartbeat_after_a_handoff_skips_waiters_that_cannot_have_a_permit(redis
     seconds = contend(redis, n_clients=4, n_callers=n_callers)
     # A heartbeat looks up each queued waiter that it covers. A grant needs up to three lookups.
     in_full_heartbeats = n_callers * (1 + seconds / FULL_HEARTBEAT_INTERVAL_S)
-    in_other_heartbeats = (PERMITS + 1) * count_heartbeats(redis)
+    in_other_heartbeats = PERMITS * count_heartbeats(redis)
     assert count_calls(redis, "zscore") < 3 * N_GRANTS + in_full_heartbeats + in_other_heartbeats
 
 

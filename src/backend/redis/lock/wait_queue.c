@@ -235,16 +235,16 @@ static const char *heartbeat_name(const struct pawli_redis_hold *first,
  *
  * A hot lock needs a heartbeat for most handoffs, and the server examines each waiter in it. So a
  * full heartbeat is sent at most twice per period. The others cover only the waiters that can have
- * a grant: the first one of a mutex, one for each permit of a semaphore, or all readers. They
- * add one waiter that is still queued, because a client that polls needs that waiter's position. */
-static size_t heartbeat_size(struct pawli_wait_queue *queue)
+ * a grant: the first one of a mutex, one for each permit of a semaphore, or all readers. A
+ * client that polls adds one more, because it times its next poll by that waiter's position. */
+static size_t heartbeat_size(struct pawli_wait_queue *queue, bool polls)
 {
     const struct pawli_hold *first = &waiter_at(queue->waiters.next)->base;
     size_t n_full = MIN(MAX(4 * queue->n_granted, COVERED_MIN), COVERED_MAX);
     int64_t now_ns = pawli_boot_ns();
 
     if (now_ns < queue->full_heartbeat_due_ns && first->mode != PAWL_MODE_SHARED)
-        return MIN(n_full, count_permits(first) + 1);
+        return MIN(n_full, count_permits(first) + (polls ? 1 : 0));
     queue->full_heartbeat_due_ns = now_ns + queue->period_ns / 2;
     return n_full;
 }
@@ -259,7 +259,7 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
     queue->repeat = queue->items != NULL;
     if (queue->repeat)
         return;
-    n_max = heartbeat_size(queue);
+    n_max = heartbeat_size(queue, node->subscription == PAWLI_SUBSCRIPTION_POLLING);
     for (; link->next != &queue->waiters && n < n_max; link = link->next)
         n++;
     if (node->subscriber_name != NULL)
