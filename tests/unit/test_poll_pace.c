@@ -18,7 +18,7 @@ static struct outcome contend(int n_clients, int64_t first_work_ns)
 {
     struct client {
         struct pawli_poll_pace pace;
-        int64_t usual_turn_ns, poll_ns;
+        int64_t usual_interval_ns, poll_ns;
     } clients[MAX_CLIENTS] = { 0 };
     struct outcome outcome = { 0 };
     int64_t granted_ns = 0, free_ns = 0;
@@ -33,17 +33,18 @@ static struct outcome contend(int n_clients, int64_t first_work_ns)
             if (client->poll_ns > now_ns)
                 continue;
             outcome.n_requests++;
-            if (position.n_turns > 0) {
-                client->poll_ns = now_ns + ROUND_TRIP_NS +
-                                  pawli_poll_delay_ns(&client->pace, &position,
-                                                      client->usual_turn_ns, ROUND_TRIP_NS, now_ns);
+            if (position.n_ahead > 0) {
+                client->poll_ns =
+                    now_ns + ROUND_TRIP_NS +
+                    pawli_poll_delay_ns(&client->pace, &position, client->usual_interval_ns,
+                                        ROUND_TRIP_NS, now_ns);
                 continue;
             }
             granted_ns = now_ns;
             free_ns = now_ns + ROUND_TRIP_NS + (outcome.n_grants++ == 0 ? first_work_ns : WORK_NS);
             outcome.n_requests++; /* the release */
-            *client = (struct client){ .usual_turn_ns = pawli_poll_usual_turn_ns(
-                                           client->usual_turn_ns, free_ns - now_ns),
+            *client = (struct client){ .usual_interval_ns = pawli_poll_usual_interval_ns(
+                                           client->usual_interval_ns, free_ns - now_ns),
                                        .poll_ns = free_ns };
         }
     }

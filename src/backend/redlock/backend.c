@@ -112,7 +112,7 @@ static void on_probe_reply(struct pawli_request *req)
 
 /* A recovery period starts when a script notices the restart. Without this request, which changes
  * no lock, the periods of nodes that restarted while idle would all start at the next acquire. */
-static void start_recovery(struct pawli_voter *voter)
+static void send_recovery_probe(struct pawli_voter *voter)
 {
     if (voter->probing)
         return;
@@ -135,7 +135,7 @@ static void on_node_state(void *arg, int result, const char *detail)
     if (result == 0) {
         voter->rejected = check_independence(voter);
         if (!starting)
-            start_recovery(voter);
+            send_recovery_probe(voter);
         pawli_ballots_node_up(quorum);
     }
     update_status(quorum, starting);
@@ -273,7 +273,8 @@ static bool redlock_is_idle(const struct pawli_store *store)
     for (size_t i = 0; i < quorum->n_voters; i++)
         if (quorum->voters[i].store->n_requests > quorum->voters[i].n_ballot_requests)
             return false;
-    return quorum->status == 0 && quorum->n_awaited == 0 && pawli_list_empty(&quorum->acquiring);
+    return quorum->status == 0 && quorum->n_unreported_releases == 0 &&
+           pawli_list_empty(&quorum->acquiring);
 }
 
 static int redlock_status(const struct pawli_store *store, const char **ret_detail)

@@ -57,7 +57,7 @@ struct vote {
     bool present;   /* the node may have the hold id, apart from a write in flight */
     bool tombstone; /* a write got no reply and may still arrive */
     bool counted;   /* in the tally of the release */
-    char successor_id[PAWLI_ID_LEN + 1];
+    char sibling_id[PAWLI_ID_LEN + 1];
 };
 
 enum state { VOTING, GRANTED, RELEASING, ENDED };
@@ -96,7 +96,7 @@ struct pawli_ballot {
 struct renewal_round {
     struct pawli_ballot *ballot;
     struct pawli_renewal *renewal; /* NULL once it has its result, and for a verification */
-    int if_released;
+    int result_if_released;
     bool confirmed;
     unsigned missing; /* bit set of the nodes that lack the hold */
     char holds[PAWLI_ID_LEN + sizeof ":0:2147483647 "]; /* see pawli_hold_args */
@@ -186,7 +186,7 @@ static void stop_awaiting_release(struct pawli_ballot *ballot)
     if (ballot->released_ns != 0)
         pawli_map_remove(&ballot->quorum->releasing, &ballot->releasing_node);
     ballot->released_ns = 0;
-    ballot->quorum->n_awaited -= ballot->must_report;
+    ballot->quorum->n_unreported_releases -= ballot->must_report;
     ballot->must_report = false;
 }
 
@@ -369,7 +369,7 @@ static void report_renewal(struct renewal_round *round)
     else
         return;
     if (result == PAWL_ELOST_TAKEN && ballot->state != GRANTED)
-        result = round->if_released;
+        result = round->result_if_released;
     PAWL_INVARIANT(1, result != 0 || pawli_tally_count(tally, 0) >= ballot->quorum->majority);
     round->renewal = NULL;
     renewal->done(renewal, result, round->grant.sent_ns, result == 0 ? round->grant.ttl_ms : 0,
@@ -405,7 +405,8 @@ static void on_renewal_reply(struct pawli_request *req)
 }
 
 /* Without a renewal, the round only finds the nodes that lack the hold. */
-int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal, int if_released)
+int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal,
+                       int result_if_released)
 {
     struct pawli_quorum *quorum = ballot->quorum;
     struct renewal_round *round =
@@ -416,7 +417,7 @@ int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewa
     pawli_freeze_sample(quorum->env->freeze);
     round->ballot = ballot;
     round->renewal = renewal;
-    round->if_released = if_released;
+    round->result_if_released = result_if_released;
     round->grant.sent_ns = pawli_boot_ns();
     round->grant.ttl_ms = INT64_MAX;
     ballot->refs++;
@@ -510,13 +511,14 @@ static void on_release_reply(struct pawli_request *req)
      * the hold again. The write's reply then starts another release. */
     if (!pawli_is_error(code) && !vote->writing) {
         bool replaced = req->op == PAWLI_OP_VOTE;
+        bool replace_failed = replaced && code != 0;
+        bool lacks_tombstone = vote->tombstone && (replaced || !req->release.tombstone);
 
         /* A replace that fails says only that this node lacks the hold. The sibling still counts as
          * a hold that is left: its next renewal finds out whether it is lost too. */
         count_release(vote, code == PAWL_ENOTHELD ? code : 0,
-                      replaced && code != 0 ? 1 : req->reply.count);
-        vote->present =
-            (vote->tombstone && (replaced || !req->release.tombstone)) || (replaced && code != 0);
+                      replace_failed ? 1 : req->reply.count);
+        vote->present = lacks_tombstone || replace_failed;
         send_release(vote);
     }
     check_release(ballot, false);
@@ -539,7 +541,7 @@ static void send_release(struct vote *vote)
     sibling = vote->counted ? NULL : find_sibling(ballot);
     vote->removal = request_for(ballot, PAWLI_VOTE_REPLACE, on_release_reply);
     if (sibling != NULL) {
-        vote->removal.vote.successor_id = memcpy(vote->successor_id, sibling->id, PAWLI_ID_LEN);
+        vote->removal.vote.sibling_id = memcpy(vote->sibling_id, sibling->id, PAWLI_ID_LEN);
         sibling->votes[vote - ballot->votes].present = true;
         if (sibling->min_hold_ms < ballot->min_hold_ms)
             sibling->min_hold_ms = ballot->min_hold_ms;
@@ -561,7 +563,7 @@ void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
     ballot->must_report |= ballot->state == GRANTED;
     if (ballot->must_report && ballot->min_hold_ms < ballot->hold->min_hold_ms)
         ballot->min_hold_ms = ballot->hold->min_hold_ms;
-    ballot->quorum->n_awaited += ballot->must_report;
+    ballot->quorum->n_unreported_releases += ballot->must_report;
     if (ballot->must_report && pawli_map_add(&ballot->quorum->releasing, &ballot->releasing_node,
                                              pawli_redis_owner_hash(ballot->hold)) == 0)
         ballot->released_ns = pawli_boot_ns();

@@ -32,8 +32,9 @@ struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot, uint64_
 int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token, bool unanimous);
 
 /* Renews an accepted ballot on a majority, and then restores it on the nodes that lack it. If the
- * ballot's own release overtakes the request, the result is if_released. */
-int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal, int if_released);
+ * ballot's own release overtakes the request, the result is result_if_released. */
+int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal,
+                       int result_if_released);
 
 /* Call one of these last. A release is retried on each node until give_up_ns. That of an
  * accepted ballot is reported through the hold's own events. */

@@ -70,9 +70,9 @@ struct hold {
     int64_t began_ns;      /* when the acquire reached this backend */
     int64_t attempt_ns;    /* when the last attempt started; 0 before the first */
     int64_t round_trip_ns; /* of the last attempt that found the lock busy */
-    int64_t straggler_ns;
+    int64_t straggler_wait_ns;
     unsigned n_busy;         /* attempts that found the lock busy */
-    bool found_held;         /* one of them would have ended a try */
+    bool confirmed_busy;     /* one of them would have ended a try */
     unsigned n_splits;       /* of those, the split votes */
     unsigned action;         /* of the last attempt */
     const char *busy_detail; /* of the last vote that found the lock busy */
@@ -92,7 +92,7 @@ static struct hold *hold_of(struct pawli_hold *base)
 static int64_t timeout_ns(const struct hold *hold)
 {
     return pawli_wait_deadline_ns(
-        hold->base.deadline_ns, hold->base.attempt_until_ns, hold->found_held, hold->error,
+        hold->base.deadline_ns, hold->base.attempt_until_ns, hold->confirmed_busy, hold->error,
         pawli_wait_found_no_server(hold->error) && hold->error_ns < hold->base.search_until_ns,
         false);
 }
@@ -141,7 +141,7 @@ static void on_gate_acquired(struct pawli_hold *lock, int result, const struct p
      * off its next attempt. On slow nodes, each waiter could otherwise reach the front just too
      * late, and none would be served. */
     if (result == 0 && hold->gate->was_busy)
-        hold->found_held = false;
+        hold->confirmed_busy = false;
     hold->gate_state = result == 0 ? GATE_HELD : GATE_FAILED;
     if (result == 0)
         hold->gate->renew_ns = grant->sent_ns + GATE_LEASE_NS / 3;
@@ -266,7 +266,7 @@ static void abandon_attempt(struct hold *hold)
     hold->ballot = NULL;
 }
 
-static void complete(struct hold *hold, int result, const struct pawli_grant *grant)
+static void complete_acquire(struct hold *hold, int result, const struct pawli_grant *grant)
 {
     const char *detail = result != 0 && result == hold->error ? hold->detail : NULL;
 
@@ -298,7 +298,7 @@ static void on_error(struct hold *hold, int error, const char *detail)
     if (pawli_wait_retries(error, hold->base.try_once && !searches, false))
         wake_after(hold, pawli_backoff_next_ns(&hold->error_backoff));
     else
-        complete(hold, error, NULL);
+        complete_acquire(hold, error, NULL);
 }
 
 /* A split vote is repeated by a try too. And a busy reply without the holder's token may only mean
@@ -316,10 +316,10 @@ static void on_busy(struct hold *hold, bool split, uint64_t holder_token)
     hold->n_splits += split;
     if (split && hold->busy_detail == NULL)
         hold->busy_detail = "the votes are split, so the lock may have no holder";
-    hold->found_held |= split ? hold->n_splits > SPLIT_RETRIES
-                              : holder_token != 0 || hold->action != PAWLI_VOTE_YIELD;
-    if (hold->found_held && is_try(hold)) {
-        complete(hold, PAWL_EBUSY, NULL);
+    hold->confirmed_busy |= split ? hold->n_splits > SPLIT_RETRIES
+                                  : holder_token != 0 || hold->action != PAWLI_VOTE_YIELD;
+    if (hold->confirmed_busy && is_try(hold)) {
+        complete_acquire(hold, PAWL_EBUSY, NULL);
         return;
     }
     if (hold->gate_state == GATE_QUEUED && !is_healthy(hold->gate->voter))
@@ -355,9 +355,9 @@ static void on_granted(struct hold *hold, uint64_t token)
     if (pawli_valid_until_ns(grant.sent_ns, lease_ms, grant.ttl_ms) <= pawli_boot_ns() + frozen_ns)
         on_error(hold, PAWL_EINDETERMINATE, "the majority arrived after the lease was over");
     else if (pawli_ballot_accept(hold->ballot, token, hold->tally.n_outcomes == 1) < 0)
-        complete(hold, PAWL_ENOMEM, NULL);
+        complete_acquire(hold, PAWL_ENOMEM, NULL);
     else
-        complete(hold, 0, &grant);
+        complete_acquire(hold, 0, &grant);
 }
 
 static void on_no_majority(struct hold *hold)
@@ -392,7 +392,7 @@ static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
               pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, tally->error))))
         on_no_majority(hold);
     else if (tally->n_replies - tally->n_errors == quorum->majority)
-        wake_after(hold, hold->straggler_ns);
+        wake_after(hold, hold->straggler_wait_ns);
 }
 
 /* ---- Attempts ---- */
@@ -405,7 +405,7 @@ static unsigned next_action(const struct hold *hold)
         return PAWLI_VOTE_ACQUIRE;
     /* The waiters ahead may be stuck while the lock is free. A waiter that has only ever yielded to
      * them would time out where a try succeeds, so its last attempt is that of a try. */
-    if (hold->n_busy > 0 && !hold->found_held &&
+    if (hold->n_busy > 0 && !hold->confirmed_busy &&
         hold->attempt_ns >= hold->base.deadline_ns - PAWLI_PROBE_NS)
         return PAWLI_VOTE_ACQUIRE;
     if (hold->n_busy == 0 || hold->gate_state == GATE_QUEUED)
@@ -446,9 +446,9 @@ static void start_attempt(struct hold *hold)
     else if (quorum->status == 0 && follows_release(hold))
         wake_after(hold, pawli_backoff_next_ns(&hold->poll_backoff));
     else if (hold->attempt_ns != 0 && pawli_random_id(hold->base.id) < 0)
-        complete(hold, PAWL_ESYSTEM, NULL);
+        complete_acquire(hold, PAWL_ESYSTEM, NULL);
     else if (!open_ballot(hold))
-        complete(hold, PAWL_ENOMEM, NULL);
+        complete_acquire(hold, PAWL_ENOMEM, NULL);
     else
         pawli_ballot_acquire(hold->ballot, hold->action, token);
 }
@@ -470,7 +470,7 @@ static void on_deadline(struct hold *hold)
     result = pawli_wait_timeout_result(&status, pawli_boot_ns());
     if (result == PAWL_EINDETERMINATE && result != hold->error)
         set_error(hold, result, "no majority of the nodes replied in time");
-    complete(hold, result, NULL);
+    complete_acquire(hold, result, NULL);
 }
 
 static void on_timer(struct pawli_timer *timer)
@@ -484,7 +484,7 @@ static void on_timer(struct pawli_timer *timer)
     } else {
         /* A majority has replied without deciding, and the other nodes are overdue. They may be
          * distant instead of frozen, so the next attempt waits longer for them. */
-        hold->straggler_ns += PAWLI_STRAGGLER_NS / 4;
+        hold->straggler_wait_ns += PAWLI_STRAGGLER_NS / 4;
         on_no_majority(hold);
     }
 }
@@ -501,7 +501,7 @@ int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base)
     hold->quorum = quorum;
     hold->refs = 1;
     hold->timer.fire = on_timer;
-    hold->straggler_ns = PAWLI_STRAGGLER_NS / 4;
+    hold->straggler_wait_ns = PAWLI_STRAGGLER_NS / 4;
     hold->token_increment = 1;
     hold->began_ns = pawli_boot_ns();
     set_error(hold, PAWL_ECONNECT, "no majority of the nodes is connected yet");
@@ -518,7 +518,7 @@ int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base)
 void pawli_redlock_cancel(struct pawli_store *store, struct pawli_hold *base, int result)
 {
     (void)store;
-    complete(hold_of(base), result, NULL);
+    complete_acquire(hold_of(base), result, NULL);
 }
 
 void pawli_redlock_detach(struct pawli_store *store, struct pawli_hold *base)
@@ -577,5 +577,6 @@ void pawli_redlock_acquires_resume(struct pawli_quorum *quorum)
 void pawli_redlock_acquires_close(struct pawli_quorum *quorum)
 {
     while (!pawli_list_empty(&quorum->acquiring))
-        complete(PAWLI_CONTAINER(quorum->acquiring.next, struct hold, link), PAWL_ECLOSED, NULL);
+        complete_acquire(PAWLI_CONTAINER(quorum->acquiring.next, struct hold, link), PAWL_ECLOSED,
+                         NULL);
 }

@@ -75,6 +75,7 @@ bool pawli_tally_add(struct pawli_tally *tally, const struct pawli_voter *voter,
     const struct pawli_quorum *quorum = voter->quorum;
     struct pawli_outcome *outcome = tally->outcomes;
     const struct pawli_outcome *end = outcome + tally->n_outcomes;
+    bool is_first_error, is_decisive, outranks_previous;
 
     if (voter->rejected != NULL) {
         code = PAWL_EURL;
@@ -89,9 +90,11 @@ bool pawli_tally_add(struct pawli_tally *tally, const struct pawli_voter *voter,
     if (!pawli_is_error(code))
         return outcome->votes == quorum->majority;
 
-    if (tally->n_errors++ == 0 || pawli_quorum_blocked_by(quorum, outcome->votes) ||
-        (error_rank(code) > error_rank(tally->error) &&
-         !pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, tally->error)))) {
+    is_first_error = tally->n_errors++ == 0;
+    is_decisive = pawli_quorum_blocked_by(quorum, outcome->votes);
+    outranks_previous = error_rank(code) > error_rank(tally->error) &&
+                        !pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, tally->error));
+    if (is_first_error || is_decisive || outranks_previous) {
         tally->error = code;
         (void)snprintf(tally->detail, sizeof tally->detail,
                        "no majority of %zu nodes; node %td: %s", quorum->n_voters,

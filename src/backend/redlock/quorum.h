@@ -50,7 +50,7 @@ struct pawli_quorum {
     int status; /* as the backend's status function returns it */
     char detail[PAWLI_REDIS_DETAIL];
     struct pawli_timer startup_timer;
-    size_t n_awaited; /* releases that have no result yet */
+    size_t n_unreported_releases; /* releases that have no result yet */
     bool closing;
     struct pawli_key *probe_key;
 

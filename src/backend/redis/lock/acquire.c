@@ -100,7 +100,7 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
 /* Whether the server is connected but cannot serve anybody for now: it is loading its data, has
  * been demoted, or has lost its cluster or its sentinels. A recovery period is too long to wait
  * for, unless the old primary may be about to end it. */
-static bool is_refusal(const struct pawli_node *node, const struct pawli_reply *reply)
+static bool is_temporary_refusal(const struct pawli_node *node, const struct pawli_reply *reply)
 {
     const char *error = reply->server_error;
     /* Without a reply, this code comes from a connection that a demotion has ended. */
@@ -119,7 +119,7 @@ static bool searches_for_server(const struct pawli_redis_hold *hold,
     struct pawli_node *node = pawli_redis_node_of(hold);
     int64_t now_ns = pawli_boot_ns();
 
-    if (!is_refusal(node, reply)) {
+    if (!is_temporary_refusal(node, reply)) {
         node->refusing_since_ns = 0;
         return pawli_wait_found_no_server(reply->code) && now_ns < hold->base.search_until_ns;
     }
@@ -286,7 +286,7 @@ static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
     if (effects.send_acquire)
         send_acquire(hold);
     if (effects.send_heartbeat)
-        pawli_wait_queue_poll(hold);
+        pawli_wait_queue_send_heartbeat(hold);
     if (effects.finished) {
         stop_acquiring(hold);
         hold->tombstone = effects.tombstone;
@@ -383,7 +383,7 @@ void pawli_redis_notify(struct pawli_redis_store *store,
     /* No grant yet, or a stale message: the owner has a newer grant. */
     if (token == 0 || (hold->base.events->owner_token != NULL &&
                        token < hold->base.events->owner_token(&hold->base))) {
-        pawli_wait_queue_poll(hold);
+        pawli_wait_queue_send_heartbeat(hold);
         return;
     }
     hold->token = token;

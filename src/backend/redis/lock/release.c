@@ -54,23 +54,23 @@ void pawli_redis_send_after_releases(struct pawli_redis_hold *hold)
     /* The request counts as submitted, and can be withdrawn like any that is not sent yet. */
     hold->store->n_requests++;
     hold->req.call.withdrawable = true;
-    pawli_list_append(&release->followers, &hold->req.call.link);
+    pawli_list_append(&release->blocked_acquires, &hold->req.call.link);
     if (pawli_timer_is_set(&release->timer))
         send_release(release);
 }
 
 /* Sends the acquires that wait for this release, or fails them with its error. */
-static void resume_followers(struct pawli_redis_hold *hold, int error, const char *detail)
+static void resume_blocked_acquires(struct pawli_redis_hold *hold, int error, const char *detail)
 {
     struct pawli_request *req;
-    struct pawli_list followers;
+    struct pawli_list blocked_acquires;
 
     /* The release may have been executed, but these requests were not. */
     if (pawl_result_class(error) == PAWL_CLASS_INDETERMINATE)
         error = PAWL_ECONNECT;
-    pawli_list_init(&followers);
-    pawli_list_splice(&followers, &hold->followers);
-    while ((req = PAWLI_LIST_POP(&followers, struct pawli_request, call.link)) != NULL) {
+    pawli_list_init(&blocked_acquires);
+    pawli_list_splice(&blocked_acquires, &hold->blocked_acquires);
+    while ((req = PAWLI_LIST_POP(&blocked_acquires, struct pawli_request, call.link)) != NULL) {
         req->call.withdrawable = false;
         if (error != 0) {
             req->reply = (struct pawli_reply){ .code = error, .detail = detail };
@@ -86,9 +86,9 @@ static void resume_followers(struct pawli_redis_hold *hold, int error, const cha
 
 static void finish_release(struct pawli_redis_hold *hold)
 {
-    if (hold->is_listed)
+    if (hold->in_release_map)
         pawli_map_remove(&hold->store->releases, &hold->release_node);
-    resume_followers(hold, hold->store->closing ? PAWL_ECLOSED : 0, NULL);
+    resume_blocked_acquires(hold, hold->store->closing ? PAWL_ECLOSED : 0, NULL);
     pawli_list_remove(&hold->link);
     pawli_loop_timer_clear(hold->store->loop, &hold->timer);
     pawli_redis_hold_unref(hold);
@@ -112,7 +112,7 @@ static void on_reply(struct pawli_request *req)
     else if (reports)
         hold->base.events->release_failed(&hold->base, result, req->reply.detail);
     if (pawli_is_error(result))
-        resume_followers(hold, result, req->reply.detail);
+        resume_blocked_acquires(hold, result, req->reply.detail);
     if (!pawli_is_error(result) || pawli_boot_ns() >= hold->give_up_ns) {
         finish_release(hold);
         return;
@@ -156,14 +156,14 @@ void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int
         finish_release(hold);
         return;
     }
-    pawli_wait_queue_record_turn(hold);
+    pawli_wait_queue_record_grant_interval(hold);
     hold->give_up_ns = expiry_ns;
     hold->timer.fire = on_retry_timer;
     pawli_list_append(&pawli_redis_store_of(store)->releasing, &hold->link);
     hold->n_earlier_releases = hold->store->n_releases++;
     /* A release must work without memory. An acquire can then overtake it, which is still safe. */
-    hold->is_listed = pawli_map_add(&hold->store->releases, &hold->release_node,
-                                    pawli_redis_owner_hash(base)) == 0;
+    hold->in_release_map = pawli_map_add(&hold->store->releases, &hold->release_node,
+                                         pawli_redis_owner_hash(base)) == 0;
     send_release(hold);
 }
 

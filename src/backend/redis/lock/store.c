@@ -69,7 +69,7 @@ int pawli_redis_hold_init(struct pawli_redis_store *store, struct pawli_redis_ho
     hold->store = store;
     hold->refs = 1;
     pawli_list_init(&hold->link);
-    pawli_list_init(&hold->followers);
+    pawli_list_init(&hold->blocked_acquires);
     pawli_backoff_init_retry(&hold->backoff, options->command_timeout_ms,
                              pawli_hash(PAWLI_HASH_START, hold->base.id, PAWLI_ID_LEN) | 1);
     return 0;

@@ -18,7 +18,7 @@
 #include "util/timers.h"
 
 #define PAWLI_OPEN_BATCHES 16
-#define PAWLI_USUAL_TURNS 256
+#define PAWLI_USUAL_GRANT_INTERVALS 256
 
 struct pawli_redis_store {
     struct pawli_store base;
@@ -44,7 +44,7 @@ struct pawli_redis_store {
      * store.c, and files must not form a cycle. */
     void (*wake_waiters)(struct pawli_redis_store *store, const struct pawli_request *req);
     /* See poll_pace.h. Indexed by hash slot, so locks can share an entry. */
-    int64_t usual_turns_ns[PAWLI_USUAL_TURNS];
+    int64_t usual_grant_intervals_ns[PAWLI_USUAL_GRANT_INTERVALS];
     /* The highest fencing token seen in each slot. Requests carry it as a minimum, so that tokens
      * keep increasing after the server loses its data. */
     uint64_t highest_tokens[PAWLI_SLOTS];
@@ -86,9 +86,9 @@ struct pawli_redis_hold {
     bool tombstone; /* an acquire got no reply and may still arrive */
     bool canceled;  /* it was never reported as granted */
     int64_t give_up_ns;
-    bool is_listed; /* in store->releases */
+    bool in_release_map; /* in store->releases */
     struct pawli_map_node release_node;
-    struct pawli_list followers; /* requests of acquires that wait for this release */
+    struct pawli_list blocked_acquires; /* requests of acquires that wait for this release */
     struct pawli_backoff backoff;
     struct pawli_redis_hold *parent; /* set if this only removes an id that the parent gave up */
 };

@@ -125,17 +125,18 @@ static size_t count_permits(const struct pawli_hold *hold)
     return hold->mode == PAWL_MODE_SEMAPHORE ? (size_t)hold->limit : 1;
 }
 
-static int64_t *usual_turn_of(const struct pawli_redis_hold *hold)
+static int64_t *usual_grant_interval_of(const struct pawli_redis_hold *hold)
 {
-    return &hold->store->usual_turns_ns[hold->key->slot % PAWLI_USUAL_TURNS];
+    return &hold->store->usual_grant_intervals_ns[hold->key->slot % PAWLI_USUAL_GRANT_INTERVALS];
 }
 
 static int64_t poll_delay_ns(struct pawli_wait_queue *queue, const struct pawli_request *req)
 {
     const struct pawli_redis_hold *first = waiter_at(queue->waiters.next);
     int64_t now_ns = pawli_boot_ns();
-    int64_t delay_ns = pawli_poll_delay_ns(&queue->pace, &req->reply.position,
-                                           *usual_turn_of(first), now_ns - req->sent_ns, now_ns);
+    int64_t delay_ns =
+        pawli_poll_delay_ns(&queue->pace, &req->reply.position, *usual_grant_interval_of(first),
+                            now_ns - req->sent_ns, now_ns);
 
     return MAX(delay_ns, (int64_t)queue->store->queues.n * POLL_SPACING_NS);
 }
@@ -159,7 +160,7 @@ static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawl
     }
     /* No script runs when a lock expires, so nobody hands it off. The client of the first waiter
      * therefore sends a heartbeat right after the expiry. */
-    if (reply != NULL && reply->head && reply->ttl_ms >= 0 &&
+    if (reply != NULL && reply->is_first && reply->ttl_ms >= 0 &&
         reply->ttl_ms < delay_ns / PAWLI_NS_PER_MS)
         delay_ns = (reply->ttl_ms + 1) * PAWLI_NS_PER_MS;
     pawli_loop_timer_set(store->loop, &queue->timer, pawli_boot_ns() + delay_ns);
@@ -297,7 +298,7 @@ static void on_heartbeat_timer(struct pawli_timer *timer)
     send_heartbeat(PAWLI_CONTAINER(timer, struct pawli_wait_queue, timer));
 }
 
-void pawli_wait_queue_poll(struct pawli_redis_hold *hold)
+void pawli_wait_queue_send_heartbeat(struct pawli_redis_hold *hold)
 {
     if (hold->queue != NULL)
         send_heartbeat(hold->queue);
@@ -438,10 +439,10 @@ void pawli_wait_queue_granted(const struct pawli_redis_hold *hold)
     }
 }
 
-void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold)
+void pawli_wait_queue_record_grant_interval(const struct pawli_redis_hold *hold)
 {
     const struct pawli_node *node;
-    int64_t turn_ns;
+    int64_t grant_interval_ns;
 
     /* Only a hold that has waited is typical of a contended lock. Readers do not take turns. */
     if (hold->ticket == 0 || hold->canceled || hold->base.mode == PAWL_MODE_SHARED)
@@ -449,9 +450,9 @@ void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold)
     node = pawli_redis_node_of(hold);
     if (node->subscription != PAWLI_SUBSCRIPTION_POLLING)
         return;
-    turn_ns = pawli_boot_ns() - hold->granted_ns + node->pipeline.round_trip_ns;
-    *usual_turn_of(hold) =
-        pawli_poll_usual_turn_ns(*usual_turn_of(hold), turn_ns / MAX(hold->base.limit, 1));
+    grant_interval_ns = pawli_boot_ns() - hold->granted_ns + node->pipeline.round_trip_ns;
+    *usual_grant_interval_of(hold) = pawli_poll_usual_interval_ns(
+        *usual_grant_interval_of(hold), grant_interval_ns / MAX(hold->base.limit, 1));
 }
 
 void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key)

@@ -41,7 +41,7 @@ bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on
 /* These two do nothing if the hold has not joined. A poll sends a heartbeat for the hold's lock
  * now, or right after the one in flight. Heartbeats continue until they have found all grants. */
 void pawli_wait_queue_leave(struct pawli_redis_hold *hold);
-void pawli_wait_queue_poll(struct pawli_redis_hold *hold);
+void pawli_wait_queue_send_heartbeat(struct pawli_redis_hold *hold);
 
 /* Names this client's first waiters in the release request of a hold, so that the server can hand
  * them the full lease. A semaphore's release names one waiter per permit, because the first waiters
@@ -56,7 +56,7 @@ int pawli_wait_queue_error(const struct pawli_wait_queue *queue);
  * a heartbeat that covers them finds that out. */
 void pawli_wait_queue_granted(const struct pawli_redis_hold *hold);
 /* Call when the work under a hold has ended. A client that polls learns how long turns take. */
-void pawli_wait_queue_record_turn(const struct pawli_redis_hold *hold);
+void pawli_wait_queue_record_grant_interval(const struct pawli_redis_hold *hold);
 /* Call after this client has released a hold of the lock @key. */
 void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key);
 /* Call for each acquiring hold after a reconnect, in which messages may have been lost. The first

@@ -313,7 +313,7 @@ static void put_vote(struct call *call, const char *settings)
     put_hold(cmd, &req->hold);
     pawli_command_texts(cmd, TEXTS(PAWLI_DECIMAL(call->times->not_after_us),
                                    PAWLI_DECIMAL(req->hold.token), PAWLI_DECIMAL(req->vote.action),
-                                   or_empty(req->vote.successor_id), or_empty(req->hold.holds)));
+                                   or_empty(req->vote.sibling_id), or_empty(req->hold.holds)));
 }
 
 static void put_script(struct call *call)
@@ -443,8 +443,8 @@ enum element {
     PTTL, /* negative without an expiry or a key */
     LIFETIME,
     TICKET,
-    HEAD,    /* an array for a client that polls */
-    FOREIGN, /* the PTTL of a key that is not a pawl lock; otherwise absent */
+    POSITION, /* an array for a client that polls */
+    FOREIGN,  /* the PTTL of a key that is not a pawl lock; otherwise absent */
     RECOVERY_MS,
     NUMBER, /* only for an error message */
     NOTIFICATION,
@@ -463,12 +463,12 @@ static const struct reply_format {
     enum element elements[5];
 } reply_formats[] = {
     { OP(ACQUIRE) | OP(VOTE), PAWL_OK, { TOKEN, HOLDS, TTL, LIFETIME } },
-    { OP(ACQUIRE), PAWLI_QUEUED, { PTTL, TICKET, HEAD, FOREIGN } },
-    { OP(ACQUIRE), PAWL_EBUSY, { PTTL, TICKET, HEAD, FOREIGN } },
+    { OP(ACQUIRE), PAWLI_QUEUED, { PTTL, TICKET, POSITION, FOREIGN } },
+    { OP(ACQUIRE), PAWL_EBUSY, { PTTL, TICKET, POSITION, FOREIGN } },
     { OP(ACQUIRE), PAWL_EMODE, { NUMBER, NUMBER } },
     { OP(ACQUIRE), PAWL_EUPGRADE, { END } },
     { OP(ACQUIRE), PAWL_EQUEUEFULL, { END } },
-    { OP(HEARTBEAT), PAWL_OK, { PTTL, HEAD, NOTIFICATION } },
+    { OP(HEARTBEAT), PAWL_OK, { PTTL, POSITION, NOTIFICATION } },
     { OP(RELEASE), PAWL_OK, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RELEASE), PAWL_STILL_HELD, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RELEASE), PAWL_ENOTHELD, { HOLDS_LEFT, NOTIFICATION } },
@@ -533,9 +533,9 @@ static bool read_position(struct pawli_reply *out, const redisReply *item)
 {
     if (!is_int(item, 0) || !is_int(item, 1) || int_at(item, 0) < 0 || int_at(item, 1) < 0)
         return false;
-    out->head = int_at(item, 0) == 0;
+    out->is_first = int_at(item, 0) == 0;
     out->position.is_known = true;
-    out->position.n_turns = MIN(int_at(item, 0), INT16_MAX) + (out->ttl_ms != PTTL_NO_KEY);
+    out->position.n_ahead = MIN(int_at(item, 0), INT16_MAX) + (out->ttl_ms != PTTL_NO_KEY);
     out->position.held_ms = MIN(int_at(item, 1), INT32_MAX);
     return true;
 }
@@ -546,7 +546,7 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
     bool is_text = element == NOTIFICATION || element == ERROR_TEXT;
     int64_t number = item->integer;
 
-    if (element == HEAD && item->type == REDIS_REPLY_ARRAY)
+    if (element == POSITION && item->type == REDIS_REPLY_ARRAY)
         return read_position(out, item);
     if (item->type != (is_text ? REDIS_REPLY_STRING : REDIS_REPLY_INTEGER))
         return false;
@@ -569,8 +569,8 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
     case TICKET:
         out->ticket = (uint64_t)number;
         return number > 0;
-    case HEAD:
-        out->head = number == 1;
+    case POSITION:
+        out->is_first = number == 1;
         out->is_unsubscribed = number == PAWLI_NOT_SUBSCRIBED;
         return true;
     case FOREIGN:
@@ -601,11 +601,16 @@ static bool read_array(struct pawli_request *req, const redisReply *reply)
             return false;
     req->reply.code = format->code;
     req->server_us = int_at(reply, 1);
-    for (size_t i = 0; format->elements[i] != END; i++)
-        if (FIRST_ELEMENT + i >= reply->elements ? format->elements[i] != FOREIGN
-                                                 : !read_element(&req->reply, format->elements[i],
-                                                                 reply->element[FIRST_ELEMENT + i]))
+    for (size_t i = 0; format->elements[i] != END; i++) {
+        enum element element = format->elements[i];
+        bool is_present = FIRST_ELEMENT + i < reply->elements;
+        bool is_optional = element == FOREIGN;
+
+        if (!is_present && !is_optional)
             return false;
+        if (is_present && !read_element(&req->reply, element, reply->element[FIRST_ELEMENT + i]))
+            return false;
+    }
     return req->reply.code != PAWL_ENOTREADY || req->recovery != NULL;
 }
 

@@ -21,10 +21,10 @@
  * error. operations.c has the script and the wire format of each operation. */
 enum pawli_op {
     /* hold, acquire -> 0 (token, count, ttl_ms, hard_deadline_ms), PAWL_EBUSY or PAWLI_QUEUED
-     * (ttl_ms, ticket, head), PAWL_ENOTHELD if the id has a tombstone */
+     * (ttl_ms, ticket, is_first), PAWL_ENOTHELD if the id has a tombstone */
     PAWLI_OP_ACQUIRE,
     PAWLI_OP_RENEW,     /* renew -> 0 */
-    PAWLI_OP_HEARTBEAT, /* heartbeat -> 0 (ttl_ms, head) */
+    PAWLI_OP_HEARTBEAT, /* heartbeat -> 0 (ttl_ms, is_first) */
     PAWLI_OP_RELEASE,   /* hold, release -> 0, PAWL_STILL_HELD or PAWL_ENOTHELD (count) */
     PAWLI_OP_EXTEND,    /* as RENEW, with a lower priority */
     PAWLI_OP_INSPECT,   /* -> 0 (info), PAWL_ENOTLOCKED */
@@ -132,7 +132,7 @@ struct pawli_notification {
 /* Where the first waiter of a client that polls stands in the queue. */
 struct pawli_position {
     bool is_known;
-    int64_t n_turns; /* the waiters before it, and one more if the lock is held */
+    int64_t n_ahead; /* the waiters before it, and one more if the lock is held */
     int64_t held_ms; /* for how long the holder has had the lock; 0 if unknown */
 };
 
@@ -146,7 +146,7 @@ struct pawli_reply {
     int count;
     int64_t recovery_ms; /* with ENOTREADY: the rest of a recovery period, or 0 */
     uint64_t ticket;
-    bool head;            /* the first waiter belongs to this client */
+    bool is_first;        /* the first waiter belongs to this client */
     bool is_unsubscribed; /* HEARTBEAT: the server does not see this client's subscription */
     struct pawli_position position;
     const char *server_error;     /* the raw error text, or NULL; valid until done returns */
@@ -205,8 +205,8 @@ struct pawli_request {
             unsigned flags; /* PAWL_INIT_* */
         } init;
         struct {
-            unsigned action;          /* PAWLI_VOTE_* */
-            const char *successor_id; /* the hold id that replaces this one, or NULL */
+            unsigned action;        /* PAWLI_VOTE_* */
+            const char *sibling_id; /* the hold id that replaces this one, or NULL */
         } vote;
         struct {
             bool uses_locks;

@@ -15,8 +15,8 @@
 --   {STALE_TOKEN, now_us, the counter}
 --   {PAWL_ENOTHELD, PAWL_ELOST_REVOKED or an error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, tombstones, counter, contended, marker = unpack(KEYS)
--- successor_id is for VOTE_REPLACE, and holds is as in renew.lua.
-local settings, hold_text, not_after_us, token, action_text, successor_id, holds = unpack(ARGV)
+-- sibling_id is for VOTE_REPLACE, and holds is as in renew.lua.
+local settings, hold_text, not_after_us, token, action_text, sibling_id, holds = unpack(ARGV)
 
 --@import server_time, parse_hold, check_recovery, create_plain_record, raise_counter
 local now_us, now_text = server_time()
@@ -50,7 +50,7 @@ if needs_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
   if same_token and is_held then
     if action == VOTE_REPLACE then
       remove_hold(holder, hold.id)
-      add_hold(holder, successor_id, EXCLUSIVE_MODE)
+      add_hold(holder, sibling_id, EXCLUSIVE_MODE)
       return confirm_holder(record, holder, KEEP_EXPIRY, now_us)
     end
     if holder.revoked then return {PAWL_ELOST_REVOKED, now_us} end

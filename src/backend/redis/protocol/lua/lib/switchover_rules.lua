@@ -43,7 +43,7 @@ end
 
 -- A third primary in between may have granted locks of which neither server knows.
 -- model: switchover/successor
-local function is_direct_successor(marker, client, texts)
+local function follows_witness_directly(marker, client, texts)
   if texts.cluster then
     return used_only_plain_failovers(texts.commandstats, texts.cluster) and
            follows_no_other_election(marker, texts)
@@ -65,7 +65,7 @@ local function find_witness(marker, client, texts)
   if may_have_missed_flush({flushes = 0, imports = 0}, texts.commandstats) then return '' end
   -- A marker from an earlier replication history does not name the last primary.
   if not run_id or marker.replid ~= parse_field(texts.replication, 'master_replid2') then return '' end
-  return is_direct_successor(marker, client, texts) and run_id .. ' ' .. marker.replid or ''
+  return follows_witness_directly(marker, client, texts) and run_id .. ' ' .. marker.replid or ''
 end
 
 -- Replicas do not learn that a slot is migrating. The new primary would take a lock that has moved
