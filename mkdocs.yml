@@ -40,6 +40,20 @@ nav:
           - docs/modes/multi-key.md
           - docs/modes/minimum-hold.md
           - docs/modes/leader-election.md
+  - .NET guides | .NET 指南:
+      - docs/bindings/dotnet-endpoints.md
+      - docs/bindings/dotnet-names.md
+      - docs/bindings/dotnet-transactions.md
+      - docs/bindings/dotnet-services.md
+      - docs/bindings/dotnet-provider.md
+      - docs/bindings/dotnet-reentrancy.md
+      - docs/bindings/dotnet-fencing.md
+      - docs/bindings/dotnet-configuration.md
+      - docs/bindings/dotnet-testing.md
+      - docs/bindings/dotnet-monitoring.md
+      - docs/bindings/dotnet-packages.md
+      - docs/bindings/dotnet-abp.md
+      - docs/bindings/dotnet-example.md
   - Stores | 存储:
       - docs/backends/README.md
       - docs/backends/redis.md
@@ -61,8 +75,6 @@ nav:
       - docs/guarantees.md
       - docs/faults.md
       - docs/urls.md
-      - docs/bindings/dotnet-reference.md
-      - docs/bindings/dotnet-abp.md
       - .NET API: [api/dotnet/*]
       - Python reference | Python 参考: docs/bindings/python-reference.md
       - docs/fencing-reference.md

@@ -14,7 +14,7 @@ builder.Services.AddDbContext<ShopDb>(db => db
     .AddInterceptors(new LoseFirstCommitReply()));
 if (builder.Configuration["Locks"] == "postgresql")
 {
-    // Paste from docs/bindings/dotnet-reference.md: GetConnectionString("Shop")
+    // Paste from docs/bindings/dotnet-configuration.md: GetConnectionString("Shop")
 }
 else
 {
@@ -27,7 +27,7 @@ var app = builder.Build();
 app.MapControllers();
 app.MapPost("/fence/{sku}", async (string sku, ILockProvider locks, ShopDb db) =>
 {
-    // Paste from docs/bindings/dotnet-reference.md: new Fence(handle)
+    // Paste from docs/bindings/dotnet-fencing.md: new Fence(handle)
 });
 app.MapPost("/assert-held/{sku}", async (string sku, ILockProvider locks, ShopDb db) =>
 {
