@@ -266,7 +266,7 @@ static void finish_list(struct operation *op)
         if (!remove_new_entry(op, finish_wrong_type))
             finish_wrong_type(op, 0, NULL, NULL);
     } else {
-        if (request->inspect)
+        if (request->is_inspection)
             op->n_without_ttl =
                 pawli_count_holders(op->entries, MIN(request->n_entries, PAWL_INFO_LIST_MAX));
         collect_ttls(op, 0, NULL, NULL);
@@ -352,7 +352,7 @@ static void on_transaction(void *arg, int result, void *reply, const char *detai
 
     if (reads_entry(request) && !decode_own_entry(op))
         finish(op, PAWL_EINDETERMINATE, NULL);
-    else if (request->lists)
+    else if (request->wants_list)
         finish_list(op);
     else if (reads_entry(request))
         finish(op, 0, NULL);
@@ -394,7 +394,7 @@ static bool send_transaction(struct operation *op)
         read_own.range = &own;
         steps[txn.n_success++] = &read_own;
     }
-    if (request->lists) {
+    if (request->wants_list) {
         list.key = write.keys.first;
         list.range_end = write.keys.end;
         list.sort_order = SORT_DESCENDING;
@@ -555,7 +555,7 @@ static void on_shared_lease(void *arg, int result, void *reply, const char *deta
     }
 }
 
-static bool is_open(const struct shared_lease *lease)
+static bool accepts_entries(const struct shared_lease *lease)
 {
     int64_t sharing_ns = lease->lease_ms * PAWLI_NS_PER_MS / PAWLI_LEASE_SHARING_DIVISOR;
 
@@ -589,7 +589,7 @@ static struct shared_lease *find_or_request_shared_lease(struct operation *op)
     if (!op->request->may_share_lease || op->needs_private_lease)
         return NULL;
     FOR_EACH_SAFE (struct shared_lease, lease, &etcd->shared_leases, link) {
-        if (is_open(lease)) {
+        if (accepts_entries(lease)) {
             if (pawli_ordered_can_share_lease(&etcd->ordered, op->request, lease->sent_ns,
                                               lease->lease_ms))
                 return lease;

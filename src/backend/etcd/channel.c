@@ -291,7 +291,7 @@ static void continue_handshake(struct pawli_etcd *etcd, struct pawli_rpc *rpc, i
 /* ---- Replies ---- */
 
 /* The codes and messages are those of etcd's package rpctypes. */
-static int classify(const struct pawli_grpc_call *call)
+static int error_of_call(const struct pawli_grpc_call *call)
 {
     if (strstr(call->message, "authentication failed") != NULL ||
         strstr(call->message, "user name is empty") != NULL ||
@@ -318,7 +318,7 @@ static int classify(const struct pawli_grpc_call *call)
     }
 }
 
-static void handle_end(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
+static void handle_call_end(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
 {
     struct pawli_grpc_call *call = &rpc->call;
     char text[PAWLI_PRINTABLE_LEN];
@@ -328,7 +328,7 @@ static void handle_end(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
 
     if (call->status != GRPC_OK || call->method->streaming || pawli_grpc_read(call, &reply) < 0 ||
         reply == NULL)
-        result = classify(call);
+        result = error_of_call(call);
     if (call->message[0] != '\0')
         detail = pawli_printable(call->message, strlen(call->message), text);
 
@@ -362,7 +362,7 @@ static void dispatch(struct pawli_etcd *etcd)
                (rc = pawli_grpc_read(&rpc->call, &reply)) == 0 && reply != NULL)
             rpc->cb(rpc->arg, 0, reply, NULL);
         if (rpc->call.stream_id == 0)
-            handle_end(etcd, rpc);
+            handle_call_end(etcd, rpc);
         else if (rc < 0 || rpc->cb == NULL)
             finish_rpc(etcd, rpc, PAWL_EPROTOCOL, NULL, NULL);
     }

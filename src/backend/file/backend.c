@@ -147,7 +147,7 @@ static bool changes_entry(const struct pawli_ordered_request *request)
 }
 
 /* Applies the request's write, if it has one, to the bucket in memory. */
-static int apply(struct pawli_bucket *bucket, struct pawli_ordered_request *request)
+static int apply_write(struct pawli_bucket *bucket, struct pawli_ordered_request *request)
 {
     struct pawli_item *item;
 
@@ -219,8 +219,8 @@ static bool list_entries(const struct pawli_bucket *bucket, struct pawli_ordered
 }
 
 /* Reads are served from the saved bucket, so they also reflect the other writes of their batch. */
-static void complete(const struct pawli_bucket *bucket, struct pawli_ordered_request *request,
-                     int result)
+static void complete_request(const struct pawli_bucket *bucket,
+                             struct pawli_ordered_request *request, int result)
 {
     struct pawli_buf entries = { 0 };
 
@@ -229,7 +229,7 @@ static void complete(const struct pawli_bucket *bucket, struct pawli_ordered_req
 
         request->entry = item != NULL ? entry_of(bucket, item) : (struct pawli_entry){ 0 };
     }
-    if (request->lists && !list_entries(bucket, request, &entries))
+    if (request->wants_list && !list_entries(bucket, request, &entries))
         result = PAWL_EPARTIAL;
     request->done(request, result, NULL);
     pawli_buf_destroy(&entries);
@@ -248,7 +248,7 @@ static void run_batch(struct file_store *store, unsigned index, struct pawli_lis
     rc = pawli_bucket_begin(&store->folder, index, n_new, &bucket);
     FOR_EACH (struct call, each, batch, link) {
         each->request->ttl_ms = 0;
-        each->result = rc == 0 ? apply(&bucket, each->request) : rc;
+        each->result = rc == 0 ? apply_write(&bucket, each->request) : rc;
     }
     rc = pawli_bucket_finish(&store->folder, &bucket, rc);
 
@@ -263,7 +263,7 @@ static void run_batch(struct file_store *store, unsigned index, struct pawli_lis
         if (error < 0)
             call->request->done(call->request, error, store->folder.detail);
         else
-            complete(&bucket, call->request, call->result);
+            complete_request(&bucket, call->request, call->result);
         free(call);
     }
     pawli_bucket_destroy(&bucket);
@@ -326,7 +326,7 @@ static const struct pawli_ordered_transport transport = {
 /* ---- The store ---- */
 
 /* Checking the folder takes the place of connecting. */
-static void join(struct pawli_timer *timer)
+static void join_folder(struct pawli_timer *timer)
 {
     struct file_store *store = PAWLI_CONTAINER(timer, struct file_store, join_timer);
     int rc = pawli_folder_check(&store->folder);
@@ -363,7 +363,7 @@ static int file_open(struct pawli_url *url, const struct pawli_store_env *env,
     pawli_folder_init(&store->folder, path);
     pawli_list_init(&store->calls);
     store->call_timer.fire = run_calls;
-    store->join_timer.fire = join;
+    store->join_timer.fire = join_folder;
     store->ordered.status = PAWLI_CONNECTING;
     store->ordered.detail = store->status_detail;
     *ret_store = &store->ordered.base;
@@ -373,7 +373,7 @@ static int file_open(struct pawli_url *url, const struct pawli_store_env *env,
 static void file_start(struct pawli_store *base)
 {
     file_of(base)->started_ns = pawli_boot_ns();
-    join(&file_of(base)->join_timer);
+    join_folder(&file_of(base)->join_timer);
 }
 
 static bool file_is_idle(const struct pawli_store *base)

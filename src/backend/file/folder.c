@@ -59,7 +59,7 @@ struct header {
 /* ---- Errors and checksums ---- */
 
 /* Passes on the result of a platform function, and explains an error. */
-static int explain(struct pawli_folder *folder, const char *action, const char *name, int rc)
+static int explain_result(struct pawli_folder *folder, const char *action, const char *name, int rc)
 {
     char reason[PAWLI_ERROR_TEXT_LEN];
 
@@ -114,7 +114,7 @@ static int write_sealed(struct pawli_folder *folder, struct pawli_file file, con
                         struct seal *seal, size_t size)
 {
     *seal = seal_for(seal, size);
-    return explain(folder, "write", name, pawli_file_write(file, 0, seal, size));
+    return explain_result(folder, "write", name, pawli_file_write(file, 0, seal, size));
 }
 
 /* Returns PAWLI_FILE_MISSING if the file is empty. */
@@ -122,7 +122,7 @@ static int read_sealed(struct pawli_folder *folder, struct pawli_file file, cons
                        struct seal *ret_seal, size_t size)
 {
     size_t len = 0;
-    int rc = explain(folder, "read", name, pawli_file_read(file, 0, ret_seal, size, &len));
+    int rc = explain_result(folder, "read", name, pawli_file_read(file, 0, ret_seal, size, &len));
     struct seal expected;
 
     if (rc < 0 || len == 0)
@@ -144,16 +144,18 @@ static void unlock_and_close(struct pawli_file *file)
 static int open_and_lock(struct pawli_folder *folder, const char *name, bool create,
                          struct pawli_file *ret_file)
 {
-    int rc = explain(folder, "open", name, pawli_file_open(folder->path, name, create, ret_file));
+    int rc =
+        explain_result(folder, "open", name, pawli_file_open(folder->path, name, create, ret_file));
 
-    return rc != 0 ? rc : explain(folder, "lock", name, pawli_file_lock(*ret_file, true));
+    return rc != 0 ? rc : explain_result(folder, "lock", name, pawli_file_lock(*ret_file, true));
 }
 
 /* Returns 0, PAWLI_FILE_MISSING or an error. */
 static int find_file(struct pawli_folder *folder, const char *name)
 {
     struct pawli_file file = PAWLI_NO_FILE;
-    int rc = explain(folder, "open", name, pawli_file_open(folder->path, name, false, &file));
+    int rc =
+        explain_result(folder, "open", name, pawli_file_open(folder->path, name, false, &file));
 
     pawli_file_close(&file);
     return rc;
@@ -172,7 +174,8 @@ static int write_empty_bucket(struct pawli_folder *folder, const char *name, boo
                              .body_offset = sizeof header,
                              .body_checksum = checksum("", 0) };
     struct pawli_file file = PAWLI_NO_FILE;
-    int rc = explain(folder, "open", name, pawli_file_open(folder->path, name, create, &file));
+    int rc =
+        explain_result(folder, "open", name, pawli_file_open(folder->path, name, create, &file));
 
     if (rc == 0)
         rc = write_sealed(folder, file, name, &header.seal, sizeof header);
@@ -226,7 +229,7 @@ static int register_client(struct pawli_folder *folder, struct locked_state *loc
         rc = 0;
     }
     if (rc == 0)
-        rc = explain(folder, "lock", CLIENTS, pawli_file_lock(clients, false));
+        rc = explain_result(folder, "lock", CLIENTS, pawli_file_lock(clients, false));
     if (rc < 0) {
         pawli_file_close(&clients);
         return rc;
@@ -238,7 +241,7 @@ static int register_client(struct pawli_folder *folder, struct locked_state *loc
 
 static int check_file_system(struct pawli_folder *folder, const char *path)
 {
-    int rc = explain(folder, "examine", "", pawli_folder_check_local(path));
+    int rc = explain_result(folder, "examine", "", pawli_folder_check_local(path));
 
     folder->is_private = rc == PAWLI_FOLDER_PRIVATE;
     if (rc == PAWL_ENOTSUP)
@@ -263,7 +266,7 @@ static int check_unused_folder(struct pawli_folder *folder)
         if (path[len - 1] == '/' || path[len - 1] == '\\')
             rc = pawli_folder_check_writable(path);
     }
-    rc = explain(folder, "create files in", "", rc == PAWLI_FILE_MISSING ? PAWL_EURL : rc);
+    rc = explain_result(folder, "create files in", "", rc == PAWLI_FILE_MISSING ? PAWL_EURL : rc);
     local_rc = check_file_system(folder, path);
     free(path);
     return local_rc < 0 ? local_rc : rc;
@@ -271,12 +274,12 @@ static int check_unused_folder(struct pawli_folder *folder)
 
 static int prepare_folder(struct pawli_folder *folder)
 {
-    int rc = explain(folder, "create", "", pawli_folder_create(folder->path));
+    int rc = explain_result(folder, "create", "", pawli_folder_create(folder->path));
 
     if (rc == 0)
         rc = check_file_system(folder, folder->path);
     if (rc == 0)
-        rc = explain(folder, "read the boot id for", "", pawli_boot_identify(&folder->boot));
+        rc = explain_result(folder, "read the boot id for", "", pawli_boot_identify(&folder->boot));
     return rc;
 }
 
@@ -309,7 +312,7 @@ static int flush_state(struct pawli_folder *folder, struct locked_state *locked)
     int rc = write_state(folder, locked);
 
     if (rc == 0)
-        rc = explain(folder, "flush", STATE, pawli_file_flush(locked->file));
+        rc = explain_result(folder, "flush", STATE, pawli_file_flush(locked->file));
     if (rc < 0)
         return rc;
     folder->ceiling = locked->state.flushed = locked->state.ceiling;
@@ -317,7 +320,7 @@ static int flush_state(struct pawli_folder *folder, struct locked_state *locked)
 }
 
 /* Makes sure that `revision` is reserved on disk, and raises the floor to at least `floor`. */
-static int reserve(struct pawli_folder *folder, int64_t revision, int64_t floor)
+static int reserve_revisions(struct pawli_folder *folder, int64_t revision, int64_t floor)
 {
     struct locked_state locked;
     int rc = lock_state(folder, &locked);
@@ -347,7 +350,7 @@ int pawli_folder_check(struct pawli_folder *folder)
 
     if (rc == PAWLI_FILE_MISSING)
         return check_unused_folder(folder);
-    return rc < 0 ? rc : reserve(folder, 0, 0);
+    return rc < 0 ? rc : reserve_revisions(folder, 0, 0);
 }
 
 static bool has_joined(const struct pawli_folder *folder)
@@ -357,12 +360,12 @@ static bool has_joined(const struct pawli_folder *folder)
 
 int pawli_folder_join(struct pawli_folder *folder)
 {
-    return has_joined(folder) ? 0 : reserve(folder, 0, 0);
+    return has_joined(folder) ? 0 : reserve_revisions(folder, 0, 0);
 }
 
 int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor)
 {
-    return reserve(folder, floor, floor);
+    return reserve_revisions(folder, floor, floor);
 }
 
 /* ---- Buckets ---- */
@@ -370,12 +373,14 @@ int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor)
 /* A bucket gets its name only once it has a header. So an empty one is damaged, and not new. */
 static int write_new_bucket(struct pawli_folder *folder, const char *name, int64_t revision)
 {
-    int rc = explain(folder, "delete", NEW_BUCKET, pawli_file_delete(folder->path, NEW_BUCKET));
+    int rc =
+        explain_result(folder, "delete", NEW_BUCKET, pawli_file_delete(folder->path, NEW_BUCKET));
 
     if (rc == 0)
         rc = write_empty_bucket(folder, NEW_BUCKET, true, revision);
     if (rc == 0)
-        rc = explain(folder, "create", name, pawli_file_rename(folder->path, NEW_BUCKET, name));
+        rc = explain_result(folder, "create", name,
+                            pawli_file_rename(folder->path, NEW_BUCKET, name));
     return rc;
 }
 
@@ -469,7 +474,7 @@ static int read_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket,
         return fail_out_of_memory(folder);
     rc = pawli_file_read(bucket->file, header.body_offset, body, len, &n_read);
     if (rc < 0)
-        return explain(folder, "read", bucket->name, rc);
+        return explain_result(folder, "read", bucket->name, rc);
     pawli_buf_commit(&bucket->body, n_read);
     if (n_read < len || checksum(body, len) != header.body_checksum || !decode_items(bucket))
         return fail_damaged(folder, bucket->name);
@@ -506,7 +511,7 @@ static int write_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket
     rc = pawli_file_write(bucket->file, header.body_offset, pawli_buf_data(&body),
                           pawli_buf_len(&body));
     if (rc < 0)
-        return explain(folder, "write", bucket->name, rc);
+        return explain_result(folder, "write", bucket->name, rc);
     bucket->written_ns = header.written_ns;
     return write_sealed(folder, bucket->file, bucket->name, &header.seal, sizeof header);
 }
@@ -543,7 +548,7 @@ int pawli_bucket_finish(struct pawli_folder *folder, struct pawli_bucket *bucket
 
     if (result == 0 && exists && bucket->revision != bucket->saved_revision) {
         if (bucket->revision > folder->ceiling)
-            result = reserve(folder, bucket->revision, 0);
+            result = reserve_revisions(folder, bucket->revision, 0);
         if (result == 0)
             result = write_bucket(folder, bucket);
     }

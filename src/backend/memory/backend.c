@@ -85,7 +85,7 @@ static struct memory_store *memory_of(const struct pawli_store *store)
 
 /* ---- The table. These functions need its mutex. ---- */
 
-static void post(struct watcher *watcher)
+static void post_watcher(struct watcher *watcher)
 {
     watcher->is_posted = true;
     pawli_loop_post(watcher->store->ordered.env->loop, &watcher->task);
@@ -94,7 +94,7 @@ static void post(struct watcher *watcher)
 static void notify_watchers(struct item *item)
 {
     while (!pawli_list_empty(&item->watchers))
-        post(PAWLI_LIST_POP(&item->watchers, struct watcher, link));
+        post_watcher(PAWLI_LIST_POP(&item->watchers, struct watcher, link));
 }
 
 static void free_queue_if_empty(struct queue *queue)
@@ -233,10 +233,10 @@ static int copy_entries(struct memory_store *store, struct pawli_ordered_request
         request->entry.created = 0;
         own = find_item(queue, request->id);
     }
-    if (queue == NULL || (own == NULL && !request->lists))
+    if (queue == NULL || (own == NULL && !request->wants_list))
         return 0;
-    first = request->lists ? queue->items.next : &own->link;
-    end = request->lists ? &queue->items : own->link.next;
+    first = request->wants_list ? queue->items.next : &own->link;
+    end = request->wants_list ? &queue->items : own->link.next;
     for (struct pawli_list *link = first; link != end; link = link->next) {
         n++;
         values_size += strlen(PAWLI_CONTAINER(link, struct item, link)->entry.value) + 1;
@@ -366,7 +366,7 @@ static void *start_watch(struct pawli_ordered_store *ordered, struct pawli_order
                                  .timer.fire = run_expiries };
     watcher->store->n_watches++;
     pawli_list_init(&watcher->link);
-    post(watcher);
+    post_watcher(watcher);
     return watcher;
 }
 

@@ -22,7 +22,7 @@ struct query {
     struct pawli_ordered_request request;
     struct pawli_ordered_store *store;
     struct pawli_query *query;
-    int64_t last_holder; /* its creation revision; spares waiters that move up meanwhile */
+    int64_t last_holder_created; /* its creation revision; spares waiters that move up meanwhile */
     bool matched;
 };
 
@@ -38,7 +38,7 @@ static void submit(struct query *q, enum pawli_ordered_op op)
     int rc = PAWL_ECLOSED;
 
     q->request.op = op;
-    q->request.lists = op == PAWLI_ORDERED_LIST;
+    q->request.wants_list = op == PAWLI_ORDERED_LIST;
     if (!q->store->closing)
         rc = q->store->transport->submit(q->store, &q->request);
     if (rc < 0)
@@ -143,9 +143,9 @@ static void revoke_next_holder(struct query *q, size_t n_holders)
     const struct pawli_entry *entries = q->request.entries;
     uint64_t token = q->query->token;
 
-    if (q->last_holder == 0)
-        q->last_holder = entries[n_holders - 1].created;
-    for (size_t i = 0; i < n_holders && entries[i].created <= q->last_holder; i++) {
+    if (q->last_holder_created == 0)
+        q->last_holder_created = entries[n_holders - 1].created;
+    for (size_t i = 0; i < n_holders && entries[i].created <= q->last_holder_created; i++) {
         if (token != 0 && token != (uint64_t)entries[i].created + q->request.token_offset)
             continue;
         q->matched = true;
@@ -196,9 +196,9 @@ static void on_holders_reply(struct pawli_ordered_request *request, int result, 
     request->id = NULL;
     if (result < 0)
         finish(q, result, detail);
-    else if (request->lists && request->n_entries == 0)
+    else if (request->wants_list && request->n_entries == 0)
         finish(q, PAWL_ENOTLOCKED, NULL);
-    else if (request->lists)
+    else if (request->wants_list)
         finish(q,
                describe_holders(q->query, request->entries,
                                 pawli_count_holders(request->entries, request->n_entries)),
@@ -248,7 +248,7 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
     else if (!q->matched && has_unreadable_holder(request))
         finish(q, PAWL_EVERSION,
                "another release of pawl holds the lock in its own data format; use that release");
-    else if (request->inspect)
+    else if (request->is_inspection)
         finish(q, describe_lock(q, pawli_count_holders(request->entries, request->n_entries)),
                NULL);
     else
@@ -268,12 +268,13 @@ int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query)
         query_holders(q);
         return 0;
     }
-    q->request = (struct pawli_ordered_request){ .op = PAWLI_ORDERED_LIST,
-                                                 .name = query->name,
-                                                 .lists = true,
-                                                 .details = true,
-                                                 .inspect = query->kind == PAWLI_QUERY_INSPECT,
-                                                 .done = on_reply };
+    q->request =
+        (struct pawli_ordered_request){ .op = PAWLI_ORDERED_LIST,
+                                        .name = query->name,
+                                        .wants_list = true,
+                                        .wants_details = true,
+                                        .is_inspection = query->kind == PAWLI_QUERY_INSPECT,
+                                        .done = on_reply };
     rc = q->store->transport->submit(q->store, &q->request);
     if (rc < 0)
         free(q);

@@ -220,7 +220,7 @@ static bool is_waiter(enum state state)
     return state == QUEUED || state == BLOCKED;
 }
 
-static bool has_request(const struct contender *c)
+static bool has_request_in_flight(const struct contender *c)
 {
     return c->attempt.purpose != NO_REQUEST;
 }
@@ -295,9 +295,9 @@ static void transition(struct contender *c, enum event event)
 /* Makes the contender read its entry again. The store may have run a request in flight before the
  * change that causes the doubt. Its reply would then pass for a current copy, so the doubt applies
  * only after that reply. */
-static void doubt(struct contender *c)
+static void invalidate_copy(struct contender *c)
 {
-    if (has_request(c))
+    if (has_request_in_flight(c))
         c->attempt.doubted = true;
     else
         transition(c, DOUBT);
@@ -323,7 +323,7 @@ static void fail_hold(struct hold *h, int result, const char *detail)
 /* Under load, this contender's request can be late although the store replies to others. That is a
  * busy lock and not an outage, so the store counts as silent only since its last reply to anybody.
  */
-static void time_out(struct contender *c, struct hold *h)
+static void time_out_hold(struct contender *c, struct hold *h)
 {
     struct pawli_wait_status status = { .saw_busy = h->waited,
                                         .error = c->error,
@@ -331,7 +331,7 @@ static void time_out(struct contender *c, struct hold *h)
                                         .round_trip_ns = c->store->stats.round_trip_ns };
     const char *detail = c->error != 0 ? c->detail : c->store->no_reply_detail;
 
-    if (has_request(c))
+    if (has_request_in_flight(c))
         status.pending_since_ns =
             MAX(c->attempt.sent_ns, MAX(c->store->replied_ns, c->store->backoff_end_ns));
     if (c->error == 0 && c->store->status != 0) {
@@ -344,13 +344,13 @@ static void time_out(struct contender *c, struct hold *h)
     fail_hold(h, pawli_wait_timeout_result(&status, pawli_boot_ns()), detail);
 }
 
-static int64_t timeout_ns(const struct contender *c, const struct hold *h)
+static int64_t acquire_deadline_ns(const struct contender *c, const struct hold *h)
 {
     bool searches = pawli_wait_found_no_server(c->error) && c->error_ns < h->base.search_until_ns;
     /* A waiter that has reached the front and only renews its lease has finished queueing. If it
      * left now, each waiter of a slow store could reach the front just too late, and none be
      * served. */
-    bool is_confirming = c->state == HOLDING && has_request(c) && c->attempt.hold == h;
+    bool is_confirming = c->state == HOLDING && has_request_in_flight(c) && c->attempt.hold == h;
 
     return pawli_wait_deadline_ns(h->base.deadline_ns, h->base.attempt_until_ns,
                                   h->waited && !is_confirming, c->error, searches,
@@ -527,7 +527,7 @@ static int find_conflict(const struct contender *c, const struct hold *h,
 /* Whether the contender's own list will decide its position, which the view may have wrong. */
 static bool awaits_list(const struct contender *c)
 {
-    return c->must_list || (has_request(c) && c->request.lists);
+    return c->must_list || (has_request_in_flight(c) && c->request.wants_list);
 }
 
 static void on_waiter_event(struct pawli_waiter *waiter, enum pawli_waiter_event event)
@@ -553,7 +553,7 @@ static void on_waiter_event(struct pawli_waiter *waiter, enum pawli_waiter_event
 
 /* etcd restarts all leases when it elects a leader, which would prolong a minimum hold. Nobody
  * works under an entry without holds, so any contender may remove it. */
-static void check_overdue(struct contender *c, const struct pawli_entry *entry)
+static void note_if_overdue(struct contender *c, const struct pawli_entry *entry)
 {
     struct pawli_record record;
 
@@ -592,7 +592,7 @@ static void apply_list(struct contender *c)
     if (!is_waiter(c->state) && c->state != ABSENT)
         return;
     for (size_t i = 0; i < n_holders && own >= n_holders; i++)
-        check_overdue(c, &entries[i]);
+        note_if_overdue(c, &entries[i]);
     if (c->overdue.created != 0)
         return;
 
@@ -636,12 +636,12 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
      * relies on that lease, so no later write of ours may end the entry sooner. */
     if (!same_session)
         c->promised_ns = MAX(c->promised_ns, pawli_boot_ns() + c->record.ttl_ms * PAWLI_NS_PER_MS);
-    check_overdue(c, entry);
+    note_if_overdue(c, entry);
     transition(c, FOUND);
     /* An entry that another process of the owner has created is not at the end of the queue. It may
      * hold the lock, although the view still has the previous holder ahead of it. A write as a
      * waiter would then restart its maximum hold, so a new hold lists first. */
-    if (c->state == QUEUED && !c->request.lists) {
+    if (c->state == QUEUED && !c->request.wants_list) {
         FOR_EACH_HOLD (h, c)
             c->must_list |= h->state == ACQUIRING && !pawli_record_has_hold(&c->record, h->base.id);
     }
@@ -693,7 +693,7 @@ static int apply_success(struct contender *c)
     case PAWLI_ORDERED_CREATE:
         if (apply_entry(c, &request->entry) < 0)
             return PAWL_ENOMEM;
-        if (request->lists)
+        if (request->wants_list)
             apply_list(c);
         break;
     case PAWLI_ORDERED_UPDATE:
@@ -776,7 +776,7 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
         result = apply_success(c);
     if (attempt->lists_for_view)
         pawli_view_end_list(c->view, result == 0 ? &c->request : NULL);
-    if (attempt->purpose == EVICT || (result != 0 && c->request.lists))
+    if (attempt->purpose == EVICT || (result != 0 && c->request.wants_list))
         c->must_list = true;
     if (result != 0 && attempt->purpose == RENEW)
         pawli_list_append(&c->renewals, &attempt->renewal->link);
@@ -791,20 +791,20 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
 
 /* ---- Backlog ---- */
 
-static bool has_room(const struct pawli_ordered_store *store)
+static bool can_send_acquire(const struct pawli_ordered_store *store)
 {
     return store->n_in_flight < IN_FLIGHT_MAX + store->n_stalled;
 }
 
 /* Returns true if the contender may send a request that starts an acquire. Otherwise it waits in
  * the backlog. */
-static bool pass_backlog(struct contender *c)
+static bool pass_or_join_backlog(struct contender *c)
 {
     struct pawli_ordered_store *store = c->store;
 
     if (!pawli_list_empty(&c->backlog_link))
         return false;
-    if (c->skips_backlog || (has_room(store) && pawli_list_empty(&store->backlog)))
+    if (c->skips_backlog || (can_send_acquire(store) && pawli_list_empty(&store->backlog)))
         return true;
     c->backlog_ns = pawli_boot_ns();
     pawli_list_append(&store->backlog, &c->backlog_link);
@@ -838,7 +838,7 @@ static void drain_backlog(struct pawli_timer *timer)
     struct pawli_ordered_store *store =
         PAWLI_CONTAINER(timer, struct pawli_ordered_store, backlog_timer);
 
-    while (has_room(store)) {
+    while (can_send_acquire(store)) {
         bool late = pawli_list_empty(&store->backlog);
         struct pawli_list *backlog = late ? &store->late_backlog : &store->backlog;
         struct contender *c = PAWLI_LIST_POP(backlog, struct contender, backlog_link);
@@ -871,7 +871,7 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
     step(c);
 }
 
-static bool has_try(const struct contender *c)
+static bool has_try_acquire(const struct contender *c)
 {
     FOR_EACH_HOLD (h, c) {
         if (h->state == ACQUIRING && h->base.try_once)
@@ -894,7 +894,7 @@ static void request_list(struct contender *c, enum pawli_ordered_op op)
 {
     struct pawli_ordered_request *request = &c->request;
 
-    request->may_lag = !has_try(c);
+    request->may_lag = !has_try_acquire(c);
     request->knows_offset = c->view->knows_offset;
     request->token_offset = c->view->token_offset;
     FOR_EACH_HOLD (h, c)
@@ -908,9 +908,9 @@ static void request_list(struct contender *c, enum pawli_ordered_op op)
 
 /* A shared lease has partly run out, so a caller that relies on the full length gets its own.
  *
- * So does a write that record_lease() has lengthened, because the store may round that length up. A
- * later write on the same lease could then promise more than the owner's other processes have read
- * in the entry, and they would see no new lease that warns them. */
+ * So does a write that set_record_lease() has lengthened, because the store may round that length
+ * up. A later write on the same lease could then promise more than the owner's other processes have
+ * read in the entry, and they would see no new lease that warns them. */
 static bool may_share_lease(struct contender *c, enum purpose purpose, int64_t lease_ms)
 {
     const struct pawli_renewal *renewal = c->attempt.renewal;
@@ -944,7 +944,7 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
         .holds_lock = c->token != 0,
         .may_share_lease = may_share_lease(c, purpose, lease_ms),
         .promised_ns = c->promised_ns,
-        .lists = op == PAWLI_ORDERED_LIST,
+        .wants_list = op == PAWLI_ORDERED_LIST,
         .done = on_reply,
     };
     if (attempt->hold != NULL && attempt->hold->state != RELEASING && op != PAWLI_ORDERED_UPDATE)
@@ -953,10 +953,11 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
         request->entry.mode = attempt->hold->base.mode;
         request->entry.limit = attempt->hold->base.limit;
         /* An entry behind this client's other waiters needs no list until they have left. */
-        request->lists = has_try(c) || ends_before_view_is_current(c, &attempt->hold->base) ||
-                         (!view->is_listing && pawli_list_empty(&view->waiters));
+        request->wants_list = has_try_acquire(c) ||
+                              ends_before_view_is_current(c, &attempt->hold->base) ||
+                              (!view->is_listing && pawli_list_empty(&view->waiters));
     }
-    if (request->lists)
+    if (request->wants_list)
         request_list(c, op);
     if (c->store->silent_since_ns == 0)
         c->store->silent_since_ns = pawli_boot_ns();
@@ -979,7 +980,7 @@ static void send_without_value(struct contender *c, enum purpose purpose, enum p
 
 /* The owner's holds can have different leases, and each write replaces the entry's lease. A short
  * one would end the entry under a handle that was given a later deadline, so it is lengthened. */
-static void record_lease(struct contender *c, struct pawli_record *record, int64_t lease_ms)
+static void set_record_lease(struct contender *c, struct pawli_record *record, int64_t lease_ms)
 {
     int64_t promised_ms =
         (c->promised_ns - pawli_boot_ns() + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
@@ -1001,7 +1002,7 @@ static void choose_id(struct contender *c, const struct pawli_hold *hold)
                        hold->id + PAWLI_VIEW_TAG_LEN, owner_hash);
 }
 
-static void send_add(struct contender *c, struct hold *h)
+static void send_add_hold(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
     bool alone = record.n_holds == 1 && pawli_record_has_hold(&record, h->base.id);
@@ -1018,14 +1019,14 @@ static void send_add(struct contender *c, struct hold *h)
     }
     if (c->state != HOLDING || alone)
         record_grant_time(h, &record);
-    record_lease(c, &record, h->base.lease_ms);
+    set_record_lease(c, &record, h->base.lease_ms);
     c->attempt.value = pawli_record_format(&record, NULL, &h->base);
     c->attempt.hold = h;
     submit(c, ADD_HOLD, c->state == ABSENT ? PAWLI_ORDERED_CREATE : PAWLI_ORDERED_UPDATE,
            record.ttl_ms);
 }
 
-static void send_drop(struct contender *c, struct hold *h)
+static void send_drop_hold(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
     int64_t unix_ms = pawli_unix_ms();
@@ -1059,7 +1060,7 @@ static bool send_renewal(struct contender *c)
         } else {
             FOR_EACH_HOLD (h, c)
                 pawli_record_set_count(&record, c->value, &h->base);
-            record_lease(c, &record, renewal->lease_ms);
+            set_record_lease(c, &record, renewal->lease_ms);
             c->attempt.value = pawli_record_format(&record, NULL, NULL);
             c->attempt.renewal = renewal;
             submit(c, RENEW, PAWLI_ORDERED_UPDATE, record.ttl_ms);
@@ -1071,7 +1072,7 @@ static bool send_renewal(struct contender *c)
 
 /* Requests can overtake each other. A try that overtook this client's earlier release would report
  * a lock as busy that its caller has just freed, so it waits unless that release is failing. */
-static bool follows_release(const struct contender *c, const struct hold *later)
+static bool has_earlier_release(const struct contender *c, const struct hold *later)
 {
     FOR_EACH (struct contender, other, &c->view->contenders, view_link) {
         FOR_EACH_HOLD (h, other) {
@@ -1093,19 +1094,19 @@ static bool is_due(int64_t at_ns, int64_t *wake_ns)
 
 static void send_first_request(struct contender *c, struct hold *h, int64_t *wake_ns)
 {
-    bool must_list = c->must_list && has_try(c);
+    bool must_list = c->must_list && has_try_acquire(c);
 
     /* A short wait could time out behind an entry that this client has already released. */
-    if ((must_list || h->base.deadline_ns < h->base.attempt_until_ns) && follows_release(c, h))
+    if ((must_list || h->base.deadline_ns < h->base.attempt_until_ns) && has_earlier_release(c, h))
         *wake_ns = MIN(*wake_ns, pawli_boot_ns() + PAWLI_NS_PER_MS);
-    else if (!pass_backlog(c) || !reserve_entry(c, h))
+    else if (!pass_or_join_backlog(c) || !reserve_entry(c, h))
         return;
     else if (must_list)
         send_without_value(c, OBSERVE, PAWLI_ORDERED_LIST);
     else
-        send_add(c, h);
+        send_add_hold(c, h);
     /* A try needs two requests. Under overload it would time out in the backlog between them. */
-    c->skips_backlog = has_request(c) && must_list;
+    c->skips_backlog = has_request_in_flight(c) && must_list;
 }
 
 /* When an acquiring hold must be written: for its grant, or so that its entry stays queued. */
@@ -1145,9 +1146,9 @@ static bool send_for_acquire(struct contender *c, struct hold *h, int64_t *wake_
     if (c->state == ABSENT)
         send_first_request(c, h, wake_ns);
     else if (was_revoked_before_grant(c, h))
-        send_drop(c, h);
+        send_drop_hold(c, h);
     else if (is_due(next_write_ns(c, h), wake_ns))
-        send_add(c, h);
+        send_add_hold(c, h);
     else if (is_due(next_read_ns(c, h), wake_ns))
         send_without_value(c, OBSERVE, PAWLI_ORDERED_READ);
     else
@@ -1168,7 +1169,7 @@ static void send_next(struct contender *c, int64_t *wake_ns)
     if (must_read(c)) {
         send_without_value(c, OBSERVE, PAWLI_ORDERED_READ);
     } else if (next_to_drop(c) != NULL) {
-        send_drop(c, next_to_drop(c));
+        send_drop_hold(c, next_to_drop(c));
     } else if (send_renewal(c)) {
         return;
     } else if (c->overdue.created != 0) {
@@ -1217,12 +1218,13 @@ static bool continues_promptly(const struct contender *c)
 {
     int64_t latest_ns = MAX(c->retry_ns, pawli_boot_ns() + 1);
 
-    return has_request(c) || (pawli_timer_is_set(&c->timer) && c->timer.at_ns <= latest_ns);
+    return has_request_in_flight(c) ||
+           (pawli_timer_is_set(&c->timer) && c->timer.at_ns <= latest_ns);
 }
 
 static void check_hold(const struct contender *c, const struct hold *h)
 {
-    bool copy_is_current = !has_request(c) && !must_read(c);
+    bool copy_is_current = !has_request_in_flight(c) && !must_read(c);
     bool has_place = is_waiter(c->state) || !pawli_list_empty(&c->backlog_link);
 
     if (h->state == GRANTED && copy_is_current)
@@ -1230,7 +1232,7 @@ static void check_hold(const struct contender *c, const struct hold *h)
     if (h->sent_ns != 0 && copy_is_current)
         PAWL_INVARIANT(3, pawli_record_has_hold(&c->record, h->base.id));
     if (h->state != GRANTED)
-        PAWL_INVARIANT(6, has_request(c) || pawli_timer_is_set(&c->timer) ||
+        PAWL_INVARIANT(6, has_request_in_flight(c) || pawli_timer_is_set(&c->timer) ||
                               (h->state == ACQUIRING && has_place));
     if (h->state != GRANTED && h->state != ACQUIRING)
         PAWL_INVARIANT(7, continues_promptly(c));
@@ -1307,7 +1309,8 @@ static void contender_free(struct contender *c)
 
 static bool is_unused(const struct contender *c)
 {
-    return !has_request(c) && pawli_list_empty(&c->holds) && pawli_list_empty(&c->renewals) &&
+    return !has_request_in_flight(c) && pawli_list_empty(&c->holds) &&
+           pawli_list_empty(&c->renewals) &&
            (c->value == NULL || c->store->transport->entries_expire || c->store->closing);
 }
 
@@ -1319,17 +1322,17 @@ static void step(struct contender *c)
 
     pawli_loop_timer_clear(loop, &c->timer);
     FOR_EACH_HOLD (h, c) {
-        if (!has_request(c) && !must_read(c))
+        if (!has_request_in_flight(c) && !must_read(c))
             settle_hold(c, h);
-        if (h->state == ACQUIRING && is_due(timeout_ns(c, h), &wake_ns))
-            time_out(c, h);
+        if (h->state == ACQUIRING && is_due(acquire_deadline_ns(c, h), &wake_ns))
+            time_out_hold(c, h);
     }
     finish_holds(c);
     if (is_unused(c)) {
         contender_free(c);
         return;
     }
-    if (!has_request(c) && is_due(c->retry_ns, &wake_ns)) {
+    if (!has_request_in_flight(c) && is_due(c->retry_ns, &wake_ns)) {
         c->retry_ns = 0;
         send_next(c, &wake_ns);
         if (c->retry_ns != 0 || is_unused(c)) /* a request or renewal has failed at once */
@@ -1406,7 +1409,7 @@ int pawli_ordered_acquire(struct pawli_store *store, struct pawli_hold *hold)
      * versions. But a closed entry or another mode refuses the hold without a write, although the
      * entry may be gone by now. So read it first. */
     if (c->value != NULL && (entry_is_closed(c) || hold->mode != c->record.mode))
-        doubt(c);
+        invalidate_copy(c);
     schedule_step(c);
     return 0;
 }
@@ -1447,7 +1450,7 @@ int pawli_ordered_release_detached(struct pawli_store *store, struct pawli_hold 
     if (rc < 0)
         return rc;
     h->maybe_written = true;
-    doubt(h->contender);
+    invalidate_copy(h->contender);
     pawli_ordered_release(store, hold, 0, 0);
     return 0;
 }
@@ -1529,7 +1532,7 @@ void pawli_ordered_close(struct pawli_ordered_store *store)
     pawli_map_destroy(&store->by_owner);
     while ((c = PAWLI_LIST_POP(&store->contenders, struct contender, store_link)) != NULL) {
         pawli_view_clear(c->view);
-        if (!has_request(c)) { /* otherwise the transport fails the request */
+        if (!has_request_in_flight(c)) { /* otherwise the transport fails the request */
             apply_error(c, PAWL_ECLOSED, NULL);
             step(c);
         }
@@ -1587,6 +1590,6 @@ void pawli_ordered_session_lost(struct pawli_ordered_store *store, int64_t sessi
             if (h->state == GRANTED)
                 h->base.events->lost(&h->base, PAWL_ELOST_EXPIRED);
         }
-        doubt(c);
+        invalidate_copy(c);
     }
 }

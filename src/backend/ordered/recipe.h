@@ -95,13 +95,13 @@ struct pawli_ordered_request {
     int64_t promised_ns; /* no handle of the entry has a later deadline */
 
     /* What a list must provide. */
-    bool lists;        /* set for LIST, and for a CREATE that also lists after its write */
-    bool may_lag;      /* it need only reflect the writes to `entry` */
-    bool knows_offset; /* token_offset is set already */
-    bool for_reader;   /* otherwise a downgrade of the first entry does not matter either */
-    bool only_holders; /* no grant rests on it, and it may omit the waiters */
-    bool details;      /* all members of the entries, except remaining_ms */
-    bool inspect;      /* also remaining_ms, of the first PAWL_INFO_LIST_MAX holders */
+    bool wants_list;    /* set for LIST, and for a CREATE that also lists after its write */
+    bool may_lag;       /* it need only reflect the writes to `entry` */
+    bool knows_offset;  /* token_offset is set already */
+    bool for_reader;    /* otherwise a downgrade of the first entry does not matter either */
+    bool only_holders;  /* no grant rests on it, and it may omit the waiters */
+    bool wants_details; /* all members of the entries, except remaining_ms */
+    bool is_inspection; /* also remaining_ms, of the first PAWL_INFO_LIST_MAX holders */
 
     /* The list. */
     const struct pawli_entry *entries;

@@ -38,7 +38,7 @@ struct deletion {
     int64_t revision;
 };
 
-static void update_at(struct pawli_view *view, int64_t at_ns)
+static void schedule_update(struct pawli_view *view, int64_t at_ns)
 {
     if (!view->store->closing && (!pawli_timer_is_set(&view->timer) || at_ns < view->timer.at_ns))
         pawli_loop_timer_set(view->store->env->loop, &view->timer, at_ns);
@@ -47,7 +47,7 @@ static void update_at(struct pawli_view *view, int64_t at_ns)
 void pawli_view_mark_stale(struct pawli_view *view)
 {
     view->is_stale = true;
-    update_at(view, 0);
+    schedule_update(view, 0);
 }
 
 static struct pawli_waiter *waiter_at(struct pawli_list *link)
@@ -75,7 +75,7 @@ static void drop_entry(struct pawli_view *view, const char *key, int64_t revisio
         if (entry->created <= revision && strcmp(entry->key, key) == 0) {
             memmove(entry, entry + 1, (--view->n_entries - i) * sizeof *entry);
             view->changed_ns = pawli_boot_ns();
-            update_at(view, 0);
+            schedule_update(view, 0);
             return;
         }
     }
@@ -131,7 +131,7 @@ void pawli_view_end_list(struct pawli_view *view, const struct pawli_ordered_req
     if (!pawli_list_empty(&view->waiters)) {
         if (request == NULL || !copy_list(view, request))
             view->is_stale = true;
-        update_at(view, 0);
+        schedule_update(view, 0);
     }
     pawli_buf_destroy(&view->deletions);
 }
@@ -179,7 +179,7 @@ void pawli_watch_fired(struct pawli_ordered_watch *watch, enum pawli_watch_event
         view->entries[position].mode = PAWL_MODE_SHARED;
     if (event == PAWLI_WATCH_UNKNOWN || (event == PAWLI_WATCH_GONE && !view->follows_changes))
         view->is_stale = true;
-    update_at(view, 0);
+    schedule_update(view, 0);
     stop_watch(view, watch);
 }
 
@@ -263,7 +263,7 @@ static void watch_entry(struct pawli_view *view, const struct pawli_entry *entry
     int64_t stalled_ns = view->changed_ns + STALLED_QUEUE_NS;
 
     if (strstr(entry->key, view->tag) != NULL && pawli_boot_ns() < stalled_ns)
-        update_at(view, stalled_ns);
+        schedule_update(view, stalled_ns);
     else if (entry->key[0] != '\0')
         start_watch(view, entry, on_downgrade);
 }
@@ -312,19 +312,19 @@ void pawli_view_add_waiter(struct pawli_view *view, struct pawli_waiter *waiter)
     pawli_list_append(next, &waiter->link);
     waiter->is_new = view->has_new_waiters = true;
     view->store->n_waiters++;
-    update_at(view, 0);
+    schedule_update(view, 0);
 }
 
 void pawli_view_remove_waiter(struct pawli_view *view, struct pawli_waiter *waiter)
 {
     pawli_list_remove(&waiter->link);
     view->store->n_waiters--;
-    update_at(view, 0);
+    schedule_update(view, 0);
 }
 
 /* Notifies the waiters that hold the lock. Returns the position of the first one that does not, or
  * n_entries if that takes a new list. */
-static size_t advance(struct pawli_view *view)
+static size_t grant_front_waiters(struct pawli_view *view)
 {
     size_t own = 0, n_holders = 0;
 
@@ -358,16 +358,16 @@ static void notify_new_waiters(struct pawli_view *view)
     view->has_new_waiters = false;
 }
 
-static void update(struct pawli_timer *timer)
+static void update_view(struct pawli_timer *timer)
 {
     struct pawli_view *view = PAWLI_CONTAINER(timer, struct pawli_view, timer);
     int64_t poll_ns = view->listed_ns + POLL_INTERVAL_NS;
-    size_t own = view->n_entries > 0 ? advance(view) : 0;
+    size_t own = view->n_entries > 0 ? grant_front_waiters(view) : 0;
 
     if (view->list_again_ns != 0)
         poll_ns = MIN(poll_ns, view->listed_ns + view->list_again_ns);
     if (pawli_boot_ns() < poll_ns) {
-        update_at(view, poll_ns);
+        schedule_update(view, poll_ns);
     } else {
         /* A watch can fail without notice, so the queue's watch starts again after the poll. */
         view->is_stale = true;
@@ -381,8 +381,9 @@ static void update(struct pawli_timer *timer)
         if (view->store->transport->watch != NULL)
             watch_blockers(view, own);
     } else if (!view->is_listing) {
-        waiter_at(view->waiters.next)
-            ->notify(waiter_at(view->waiters.next), PAWLI_WAITER_MUST_LIST);
+        struct pawli_waiter *first = waiter_at(view->waiters.next);
+
+        first->notify(first, PAWLI_WAITER_MUST_LIST);
     }
     if (own < view->n_entries && view->has_new_waiters)
         notify_new_waiters(view);
@@ -402,7 +403,7 @@ struct pawli_view *pawli_view_find_or_add(struct pawli_ordered_store *store,
     }
     view->store = store;
     view->name = pawli_name_ref(hold->name);
-    view->timer.fire = update;
+    view->timer.fire = update_view;
     memcpy(view->tag, hold->id, PAWLI_VIEW_TAG_LEN);
     pawli_list_init(&view->contenders);
     pawli_list_init(&view->waiters);

@@ -119,7 +119,7 @@ static bool is_npgsql(const struct pawli_url *url)
 }
 
 /* For libpq and Npgsql, an empty value selects the default. */
-static const char *take(struct pawli_url *url, const char *name)
+static const char *take_param(struct pawli_url *url, const char *name)
 {
     const char *value = pawli_url_take(url, name);
 
@@ -166,7 +166,7 @@ static int normalize_choice(struct pawli_url *url, const char *name, const char 
 {
     struct pawli_url_param *param = pawli_url_find_param(url, name);
 
-    if (take(url, name) == NULL)
+    if (take_param(url, name) == NULL)
         return 0;
     param->value = find_choice(param->value, choices);
     return param->value != NULL ? 0 : fail_choice(param->given_name, choices);
@@ -247,7 +247,7 @@ static int apply_environment(struct pawli_url *url)
 {
     bool lacks_host = url->n_endpoints == 1 && url->endpoints[0].host[0] == '\0';
     bool lacks_port =
-        url->n_endpoints == 1 && url->endpoints[0].port == 0 && take(url, "port") == NULL;
+        url->n_endpoints == 1 && url->endpoints[0].port == 0 && take_param(url, "port") == NULL;
     char *hosts = NULL, *ports = NULL;
     int rc = 0;
 
@@ -264,7 +264,7 @@ static int apply_environment(struct pawli_url *url)
 
 static int complete_hosts(struct pawli_url *url)
 {
-    const char *hosts = take(url, "host"), *ports = take(url, "port");
+    const char *hosts = take_param(url, "host"), *ports = take_param(url, "port");
     int rc = 0;
 
     if (hosts == NULL && is_npgsql(url))
@@ -274,8 +274,8 @@ static int complete_hosts(struct pawli_url *url)
     if (rc == 0 && !is_npgsql(url))
         rc = apply_environment(url);
     if (rc == 0 && url->n_endpoints == 1 && url->endpoints[0].host[0] == '\0' &&
-        take(url, "hostaddr") != NULL)
-        rc = replace_hosts(url, take(url, "hostaddr"));
+        take_param(url, "hostaddr") != NULL)
+        rc = replace_hosts(url, take_param(url, "hostaddr"));
     if (rc == 0)
         rc = apply_ports(url, ports != NULL ? ports : "", ports != NULL && !is_npgsql(url));
     for (size_t i = 0; i < url->n_endpoints; i++)
@@ -458,9 +458,9 @@ static bool is_verifying(const char *sslmode)
 /* Returns the mode that tls=false, JDBC's ssl=true or asyncpg's ssl=MODE stands for, or NULL. */
 static const char *take_ssl(struct pawli_url *url)
 {
-    const char *ssl = take(url, "ssl");
+    const char *ssl = take_param(url, "ssl");
 
-    if (ssl == NULL && take(url, "tls") != NULL && !url->requires_tls)
+    if (ssl == NULL && take_param(url, "tls") != NULL && !url->requires_tls)
         return "disable";
     if (pawli_text_is_word("true", ssl))
         return "require";
@@ -472,7 +472,7 @@ static int complete_sslmode(struct pawli_url *url)
 {
     static const char *const modes[] = { "disable",   "allow",       "prefer", "require",
                                          "verify-ca", "verify-full", NULL };
-    const char *ssl = take_ssl(url), *roots = take(url, "sslrootcert"), *mode;
+    const char *ssl = take_ssl(url), *roots = take_param(url, "sslrootcert"), *mode;
     bool wants_system_roots = roots != NULL && strcmp(roots, "system") == 0;
     int rc = 0;
 
@@ -484,7 +484,7 @@ static int complete_sslmode(struct pawli_url *url)
         return rc;
     if (normalize_choice(url, "sslmode", modes) < 0)
         return PAWL_EURL;
-    mode = take(url, "sslmode") != NULL ? take(url, "sslmode") : "";
+    mode = take_param(url, "sslmode") != NULL ? take_param(url, "sslmode") : "";
     if (ssl != NULL && !pawli_text_is_word(ssl, mode) &&
         !(pawli_text_is_word(ssl, "require") && is_verifying(mode)))
         return pawli_url_error("ssl or tls contradicts sslmode; give only sslmode");
@@ -513,8 +513,8 @@ static bool has_misplaced_password(const struct pawli_url *url)
 /* As in libpq, a parameter overrides the same part of the URL. */
 static int complete(struct pawli_url *url)
 {
-    const char *username = take(url, "username"), *password = take(url, "password");
-    const char *database = take(url, "dbname");
+    const char *username = take_param(url, "username"), *password = take_param(url, "password");
+    const char *database = take_param(url, "dbname");
     int rc = 0;
 
     for (size_t i = 0; rc == 0 && i < COUNT(variables); i++)
@@ -585,7 +585,7 @@ static void add_keyword(struct pawli_pg_address *address, const char *keyword, c
 /* pawl's own option overrides the parameter. */
 static const char *take_unless_set(struct pawli_url *url, const char *name, const char *option)
 {
-    const char *value = take(url, name);
+    const char *value = take_param(url, name);
 
     return option != NULL ? option : value;
 }
@@ -594,7 +594,7 @@ static const char *take_unless_set(struct pawli_url *url, const char *name, cons
 static int add_endpoints(struct pawli_pg_address *address, struct pawli_url *url,
                          const struct pawl_client_options *opts)
 {
-    const char *ips = take(url, "hostaddr");
+    const char *ips = take_param(url, "hostaddr");
     bool has_ips = ips != NULL;
     char item[ITEM_SIZE];
 
@@ -619,7 +619,7 @@ static const char *choose_roots(struct pawli_url *url, const struct pawl_client_
 {
     const char *roots = take_unless_set(url, "sslrootcert", opts->ca_file);
     /* With the system's roots, libpq would ignore the list of revoked certificates. */
-    bool has_crl = take(url, "sslcrl") != NULL || take(url, "sslcrldir") != NULL;
+    bool has_crl = take_param(url, "sslcrl") != NULL || take_param(url, "sslcrldir") != NULL;
 
     if ((opts->flags & PAWL_TLS_INSECURE) != 0)
         return PAWLI_PG_NO_FILE; /* libpq verifies in every mode if it finds a file */
@@ -629,7 +629,7 @@ static const char *choose_roots(struct pawli_url *url, const struct pawl_client_
 /* pawl's own TLS settings raise the mode to what they mean on every store. */
 static const char *choose_sslmode(struct pawli_url *url, const struct pawl_client_options *opts)
 {
-    const char *mode = take(url, "sslmode");
+    const char *mode = take_param(url, "sslmode");
 
     if (!url->requires_tls)
         return mode;
@@ -642,7 +642,7 @@ static int add_certificates(struct pawli_pg_address *address, struct pawli_url *
     const char *certificate = take_unless_set(url, "sslcert", opts->cert_file);
     const char *key = take_unless_set(url, "sslkey", opts->key_file);
     const char *extension = certificate != NULL ? strrchr(certificate, '.') : NULL;
-    const char *key_password = take(url, "sslpassword");
+    const char *key_password = take_param(url, "sslpassword");
 
     if (extension != NULL && pawli_text_is_one_of(extension, ".pfx .p12"))
         return pawli_url_error(
@@ -661,7 +661,7 @@ static int add_tls(struct pawli_pg_address *address, struct pawli_url *url,
 {
     static const char *const bindings[] = { "disable", "prefer", "require", NULL };
     static const char *const negotiations[] = { "postgres", "direct", NULL };
-    const char *mode = take(url, "sslmode");
+    const char *mode = take_param(url, "sslmode");
     bool checks_revocation = false;
 
     if (normalize_choice(url, "channel_binding", bindings) < 0 ||
@@ -674,9 +674,9 @@ static int add_tls(struct pawli_pg_address *address, struct pawli_url *url,
     if (is_verifying(mode) && (opts->flags & PAWL_TLS_INSECURE) != 0)
         return pawli_url_error("insecure contradicts sslmode=%s; use sslmode=require", mode);
     add_keyword(address, "sslmode", choose_sslmode(url, opts));
-    add_keyword(address, "channel_binding", take(url, "channel_binding"));
+    add_keyword(address, "channel_binding", take_param(url, "channel_binding"));
     /* The default is left out, because libpq knows this keyword only since version 17. */
-    if (pawli_text_is_word("direct", take(url, "sslnegotiation")))
+    if (pawli_text_is_word("direct", take_param(url, "sslnegotiation")))
         add_keyword(address, "sslnegotiation", "direct");
     return add_certificates(address, url, opts);
 }
@@ -688,7 +688,7 @@ static int add_required_methods(struct pawli_pg_address *address, struct pawli_u
                                            "scram-sha-256", "none", NULL };
     char item[ITEM_SIZE], list[ITEM_SIZE] = "";
 
-    for (const char *rest = take(url, "require_auth"); rest != NULL;) {
+    for (const char *rest = take_param(url, "require_auth"); rest != NULL;) {
         const char *text = next_item(&rest, item);
         bool is_negated = text[0] == '!';
         const char *method = find_choice(text + is_negated, methods);
@@ -720,7 +720,7 @@ static int refuse_unsupported(struct pawli_url *url)
     if (integrated_security || normalize_choice(url, "gssencmode", gss_modes) < 0)
         return pawli_url_error(
             "GSSAPI (gssencmode, PGGSSENCMODE) and Windows authentication are not supported; use TLS, and a password or a certificate");
-    if (take(url, "service") != NULL)
+    if (take_param(url, "service") != NULL)
         return pawli_url_error(
             "pawl does not read service files (service, PGSERVICE); use " URL_FORM);
     return 0;
@@ -737,9 +737,9 @@ static int add_passed_settings(struct pawli_pg_address *address, struct pawli_ur
         normalize_choice(url, "sslcertmode", certificate_modes) < 0)
         return PAWL_EURL;
     for (size_t i = 0; i < COUNT(passed_to_libpq); i++)
-        add_keyword(address, passed_to_libpq[i], take(url, passed_to_libpq[i]));
+        add_keyword(address, passed_to_libpq[i], take_param(url, passed_to_libpq[i]));
     for (size_t i = 0; i < COUNT(numbers_for_libpq); i++) {
-        const char *name = numbers_for_libpq[i], *value = take(url, name);
+        const char *name = numbers_for_libpq[i], *value = take_param(url, name);
         int64_t number;
 
         if (value != NULL && pawli_url_take_int(url, name, INT32_MAX, &number) < 0)

@@ -59,7 +59,8 @@ static void queue_statement(struct pawli_job *job, struct pawli_store *store)
 }
 
 /* The rows are valid until the next statement. */
-static int run(struct session *s, const char *sql, int n_params, const char *const *params)
+static int run_statement(struct session *s, const char *sql, int n_params,
+                         const char *const *params)
 {
     PQclear(s->statement.rows);
     s->statement = (struct pawli_pg_statement){
@@ -91,7 +92,7 @@ static int session_open(struct session *s, struct pawli_admin *admin)
     *s = (struct session){ .statement.job.start = copy_settings, .admin = admin };
     rc = admin->run(admin, &s->statement.job);
     if (rc == 0)
-        rc = run(s, pawli_pg_connect_sql, 0, NULL);
+        rc = run_statement(s, pawli_pg_connect_sql, 0, NULL);
     if (rc < 0)
         return rc;
     s->has_table = is_true(s, "has_table");
@@ -147,7 +148,7 @@ int pawli_pg_list(struct pawli_admin *admin, struct pawli_scan *scan)
 
     (void)pawli_pg_hex(hex_prefix, prefix, strlen(prefix));
     while (rc == 0 && s.has_table && n_names == PAGE_NAMES && !scan->truncated) {
-        rc = run(
+        rc = run_statement(
             &s,
             "SELECT pawl.names_v1(pg_catalog.decode($1, 'hex'), pg_catalog.decode($2, 'hex'), $3)",
             3, params);
@@ -168,7 +169,7 @@ int pawli_pg_list(struct pawli_admin *admin, struct pawli_scan *scan)
 /* ---- Init ---- */
 
 /* Returns `error`. */
-static int explain(struct session *s, int error)
+static int explain_schema_error(struct session *s, int error)
 {
     char cause[sizeof s->admin->detail];
 
@@ -177,20 +178,20 @@ static int explain(struct session *s, int error)
     return error;
 }
 
-static int install(struct session *s)
+static int install_schema(struct session *s)
 {
     char name[OBJECT_NAME_SIZE];
-    int rc = run(s, pawli_pg_diagnose_sql, 0, NULL);
+    int rc = run_statement(s, pawli_pg_diagnose_sql, 0, NULL);
     bool is_complete;
 
     if (rc < 0)
         return rc;
     is_complete = !find_defect(s, name);
-    rc = run(s, pawli_pg_schema_sql, 0, NULL);
+    rc = run_statement(s, pawli_pg_schema_sql, 0, NULL);
     /* A user who does not own the schema may still raise the tokens or end a recovery period. */
     if (rc == 0 || (rc == PAWL_ENOPERM && is_complete))
         return 0;
-    return explain(s, rc);
+    return explain_schema_error(s, rc);
 }
 
 static int run_init(struct session *s, uint64_t token_offset, bool force)
@@ -202,9 +203,9 @@ static int run_init(struct session *s, uint64_t token_offset, bool force)
                    PAWLI_PG_READ_COMMITTED "SELECT pawl.init_v1(%s, %s, %s) AS recovery_left",
                    PAWLI_DECIMAL(token_offset), force ? "true" : "false",
                    PAWLI_DECIMAL(s->recovery_period_ms));
-    rc = run(s, sql, 0, NULL);
+    rc = run_statement(s, sql, 0, NULL);
     s->statement.sql = NULL;
-    return rc == PAWL_EVERSION ? explain(s, rc) : rc;
+    return rc == PAWL_EVERSION ? explain_schema_error(s, rc) : rc;
 }
 
 static int64_t recovery_left_s(const struct session *s)
@@ -220,7 +221,7 @@ int pawli_pg_init(struct pawli_admin *admin, uint64_t token_offset, unsigned fla
     int rc = session_open(&s, admin);
 
     if (rc == 0)
-        rc = install(&s);
+        rc = install_schema(&s);
     if (rc == 0)
         rc = run_init(&s, token_offset, (flags & PAWL_INIT_FORCE) != 0);
     if (rc == 0 && recovery_left_s(&s) > 0) {
@@ -273,7 +274,7 @@ static bool check_state(struct session *s, struct pawli_report *report)
 {
     const char *params[] = { PAWLI_DECIMAL(s->recovery_period_ms) };
 
-    if (run(s, "SELECT * FROM pawl.status_v1($1)", 1, params) < 0) {
+    if (run_statement(s, "SELECT * FROM pawl.status_v1($1)", 1, params) < 0) {
         pawli_report_add(report, PAWL_SEVERITY_FAIL, "state",
                          N_("run `pawl init` of the latest release as the owner of the schema"),
                          N_("cannot read pawl.state: %s"), s->admin->detail);
@@ -380,7 +381,7 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     int rc = session_open(&s, admin);
 
     if (rc == 0)
-        rc = run(&s, pawli_pg_diagnose_sql, 0, NULL);
+        rc = run_statement(&s, pawli_pg_diagnose_sql, 0, NULL);
     if (rc < 0)
         return session_close(&s, rc);
     pawli_report_add(report, PAWL_SEVERITY_OK, "version", NULL, "PostgreSQL %s",
@@ -389,7 +390,7 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
         pawli_report_add(report, PAWL_SEVERITY_WARN, "tls",
                          N_("turn on ssl in the server, and use sslmode=verify-full"),
                          N_("the connection has fallen back to clear text"));
-    if (s.statement.is_trusted)
+    if (s.statement.lacks_authentication)
         pawli_report_no_login(report);
     if (s.statement.has_pooler)
         pawli_report_add(
@@ -401,7 +402,7 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     other = (struct session){ .admin = admin, .recovery_period_ms = s.recovery_period_ms };
     can_grant = check_schema(&s, report) && s.has_table && check_state(&other, report);
     s.recovery_period_ms = other.recovery_period_ms;
-    if (run(&other, pawli_pg_statistics_sql, 0, NULL) == 0) {
+    if (run_statement(&other, pawli_pg_statistics_sql, 0, NULL) == 0) {
         n_standbys = number_of(&other, "n_standbys");
         check_vacuum(&other, report);
     } else {

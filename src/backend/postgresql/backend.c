@@ -88,7 +88,7 @@ static bool has_requests(const struct pawli_pg_store *store)
 }
 
 /* Makes the running requests the next to be sent. */
-static void requeue(struct pawli_pg_store *store)
+static void requeue_running(struct pawli_pg_store *store)
 {
     pawli_list_splice(&store->running, &store->queued);
     pawli_list_splice(&store->queued, &store->running);
@@ -146,7 +146,7 @@ static int64_t list_again_ns(struct pawli_pg_store *store,
 {
     const struct pawli_entry *entries = request->entries;
     size_t n_holders = pawli_count_holders(entries, request->n_entries);
-    int64_t still_ns = pawli_boot_ns() - slot_for(store, request->name)->moved_ns;
+    int64_t unchanged_ns = pawli_boot_ns() - slot_for(store, request->name)->moved_ns;
     int64_t due_ms = PAWL_LEASE_MAX_MS, n_waiters_ahead = 0, poll_ns;
     bool polls = store->connection.has_pooler, is_far = false;
 
@@ -159,7 +159,7 @@ static int64_t list_again_ns(struct pawli_pg_store *store,
         is_far |= entries[i].version == 0 && entries[i].created < request->entry.created;
         n_waiters_ahead += i >= n_holders && entries[i].created < request->entry.created;
     }
-    poll_ns = MIN(POLL_MIN_NS + MAX(n_waiters_ahead * POLL_MIN_NS, still_ns / 4), POLL_MAX_NS);
+    poll_ns = MIN(POLL_MIN_NS + MAX(n_waiters_ahead * POLL_MIN_NS, unchanged_ns / 4), POLL_MAX_NS);
     if (is_far)
         poll_ns = POLL_MAX_NS;
     return MIN(due_ms * PAWLI_NS_PER_MS, polls ? poll_ns : PAWLI_NEVER);
@@ -191,6 +191,7 @@ static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_reques
                        const struct pawli_pg_reply *reply)
 {
     const struct pawli_name *name = request->name;
+    bool is_behind_front, lists_with_own_entry;
 
     if (reply->status == PAWLI_PG_CHANGED)
         return request->op == PAWLI_ORDERED_UPDATE || request->op == PAWLI_ORDERED_REMOVE
@@ -211,11 +212,11 @@ static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_reques
     if (request->op != PAWLI_ORDERED_LIST && request->op != PAWLI_ORDERED_REMOVE &&
         !take_own_entry(request, reply))
         return PAWL_EPARTIAL;
-    if (reply->min_token != 0 &&
-        (reply->min_token < request->entry.created ||
-         (request->op == PAWLI_ORDERED_LIST && request->entry.created != 0)))
+    is_behind_front = reply->min_token < request->entry.created;
+    lists_with_own_entry = request->op == PAWLI_ORDERED_LIST && request->entry.created != 0;
+    if (reply->min_token != 0 && (is_behind_front || lists_with_own_entry))
         store->may_be_listening = !store->connection.has_pooler;
-    if (request->lists) {
+    if (request->wants_list) {
         request->entries = reply->entries;
         request->n_entries = reply->n_entries;
         request->list_again_ns = list_again_ns(store, request);
@@ -251,7 +252,7 @@ static void start_backoff(struct pawli_pg_store *store)
 
 /* The server has not run the request, because other clients kept its name busy. If all of them sent
  * their requests again at once, a server that is short of CPU would do nothing but refuse them. */
-static void defer(struct pawli_pg_store *store, struct pawli_ordered_request *request)
+static void defer_request(struct pawli_pg_store *store, struct pawli_ordered_request *request)
 {
     const struct pawli_store_env *env = store->ordered.env;
 
@@ -297,7 +298,7 @@ static bool is_urgent(const struct pawli_ordered_request *request)
  *
  * A waiter can time out before its entry was created. If that request were still repeated, an
  * overloaded server would spend its time on adding and removing entries that nobody waits for. */
-static void sort_deferred(struct pawli_pg_store *store)
+static void update_deferred(struct pawli_pg_store *store)
 {
     bool is_due = !pawli_timer_is_set(&store->retry_timer);
 
@@ -335,7 +336,7 @@ static void finish_request(struct pawli_pg_store *store, struct pawli_ordered_re
         request->done(request, PAWL_EPARTIAL,
                       rc == PAWL_ENOMEM ? pawl_strerror(rc) : INVALID_REPLY);
     } else if (reply.status == PAWLI_PG_AGAIN) {
-        defer(store, request);
+        defer_request(store, request);
     } else if (reply.status == PAWLI_PG_RECOVERING) {
         refuse_after_promotion(store, request);
     } else {
@@ -379,7 +380,7 @@ static void finish_batch(struct pawli_pg_store *store, const PGresult *rows)
     /* The server found the batch past its deadline, although the reply came in time. So the clocks
      * had drifted apart. The offset is correct now: send the same requests again. */
     if (lines == NULL)
-        requeue(store);
+        requeue_running(store);
     while ((request = pop_request(&store->running)) != NULL)
         finish_request(store, request, strsep(&lines, "\n"));
 }
@@ -389,7 +390,7 @@ static void finish_batch(struct pawli_pg_store *store, const PGresult *rows)
 static void continue_with(struct pawli_pg_store *store, enum pawli_pg_query step)
 {
     store->next_step = step;
-    requeue(store);
+    requeue_running(store);
 }
 
 /* Without the table there are no locks, so only an acquire needs the server. */
@@ -417,7 +418,7 @@ static void refuse_inspections(struct pawli_pg_store *store)
     }
 }
 
-static void on_table_found(struct pawli_pg_store *store, const PGresult *rows)
+static void on_table_checked(struct pawli_pg_store *store, const PGresult *rows)
 {
     bool is_damaged = store->is_damaged;
     char reason[256];
@@ -437,7 +438,7 @@ static void on_table_found(struct pawli_pg_store *store, const PGresult *rows)
 }
 
 /* A subscriber stops replicating when it gets a change of a table that it does not have. */
-static void on_publication_found(struct pawli_pg_store *store, const PGresult *rows)
+static void on_publication_checked(struct pawli_pg_store *store, const PGresult *rows)
 {
     if (pawli_pg_column(rows, "publication")[0] == '\0' ||
         strcmp(pawli_pg_column(rows, "has_logged_tables"), "t") == 0)
@@ -452,9 +453,9 @@ static void step_succeeded(struct pawli_pg_store *store, const PGresult *rows)
 {
     store->next_step = PAWLI_PG_FIND_TABLE;
     if (store->query == PAWLI_PG_FIND_TABLE) {
-        on_table_found(store, rows);
+        on_table_checked(store, rows);
     } else if (store->query == PAWLI_PG_FIND_PUBLICATION) {
-        on_publication_found(store, rows);
+        on_publication_checked(store, rows);
     } else if (store->query == PAWLI_PG_INSTALL) {
         store->has_repaired = true;
         continue_with(store, PAWLI_PG_BATCH);
@@ -474,7 +475,7 @@ static void step_failed(struct pawli_pg_store *store, int error, const char *cau
         store->next_step = PAWLI_PG_FIND_TABLE;
     if (is_batch && error == PAWL_EVERSION && !store->has_repaired) {
         store->is_damaged = true;
-        requeue(store);
+        requeue_running(store);
     } else if (store->query == PAWLI_PG_INSTALL || error == PAWL_EVERSION) {
         pawli_pg_explain_schema_error(error, cause, detail, sizeof detail);
         fail_requests(&store->running, error, detail);
@@ -504,7 +505,7 @@ static void on_reply(struct pawli_pg_connection *c, int result, PGresult *rows, 
         statement->rows = rows;
         statement->has_pooler = c->has_pooler;
         statement->lacks_tls = c->lacks_tls;
-        statement->is_trusted = c->is_trusted;
+        statement->lacks_authentication = c->lacks_authentication;
         statement->job.finish(&statement->job, result, detail);
         return;
     }
@@ -675,7 +676,7 @@ static void flush(struct pawli_store *base)
     if (store->connection.state != PAWLI_PG_IDLE)
         return;
     if (!pawli_list_empty(&store->deferred))
-        sort_deferred(store);
+        update_deferred(store);
     if (pawli_pg_connection_is_aborted(&store->connection)) {
         send_query(store, PAWLI_PG_CLEANUP, "ROLLBACK", 0, NULL);
     } else if (store->must_unlisten) {

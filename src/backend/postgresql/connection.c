@@ -195,8 +195,9 @@ static void on_cleaned(struct pawli_pg_connection *c, const PGresult *rows)
     /* A pooler's process also serves other clients, and must never be terminated. */
     if (strtol(own, NULL, 10) == PQbackendPID(c->conn))
         (void)snprintf(c->process, sizeof c->process, "%s", own);
-    if (PQntuples(rows) > 0 && pawli_pg_stalled_keep(&c->stalled, &current_dialer(c)->address,
-                                                     alive) >= PAWLI_PG_STALLED_MAX)
+    if (PQntuples(rows) > 0 &&
+        pawli_pg_stalled_close_exited(&c->stalled, &current_dialer(c)->address, alive) >=
+            PAWLI_PG_STALLED_MAX)
         disconnect(c, PAWL_ECONNECT, PROCESSES_HANG);
     else
         send_check(c);
@@ -253,8 +254,8 @@ static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
     /* A pooler invents the process id that it reports at the login. */
     c->has_pooler = number_in(rows, "pid") != PQbackendPID(c->conn);
     c->lacks_tls = c->prefers_tls && !PQsslInUse(c->conn);
-    c->is_trusted = !PQconnectionUsedPassword(c->conn) && PQhost(c->conn)[0] != '/' &&
-                    !has_client_certificate(c->conn);
+    c->lacks_authentication = !PQconnectionUsedPassword(c->conn) && PQhost(c->conn)[0] != '/' &&
+                              !has_client_certificate(c->conn);
     c->clock_offset_us = number_in(rows, "now_us") - pawli_boot_ns() / PAWLI_NS_PER_US;
     if (number_in(rows, "version") < OLDEST_VERSION)
         disconnect(c, PAWL_EVERSION, "pawl needs PostgreSQL 12 or later");
@@ -329,8 +330,8 @@ static void on_notice(void *arg, const PGresult *notice)
 }
 
 /* Takes ownership of rows. */
-static void finish_owner_query(struct pawli_pg_connection *c, int error, PGresult *rows,
-                               const char *reason)
+static void finish_caller_query(struct pawli_pg_connection *c, int error, PGresult *rows,
+                                const char *reason)
 {
     if (error == 0 && c->is_unconfirmed) {
         error = PAWL_EINDETERMINATE;
@@ -361,7 +362,7 @@ static void finish_query(struct pawli_pg_connection *c)
     c->rows = NULL;
     pawli_loop_timer_clear(c->env->loop, &c->timer);
     if (c->state == PAWLI_PG_BUSY) {
-        finish_owner_query(c, error, rows, reason);
+        finish_caller_query(c, error, rows, reason);
         return;
     }
     if (c->state == PAWLI_PG_CHECKING && strcmp(pawli_pg_column(rows, "is_read_only"), "f") == 0) {
@@ -514,7 +515,7 @@ static void start_login(struct pawli_pg_connection *c)
 static bool resume(void *arg, const struct pawli_pg_stalled *stalled);
 
 /* Keeps the socket open if a server process owes a reply on it. */
-static void set_aside(struct pawli_pg_connection *c)
+static void keep_as_stalled(struct pawli_pg_connection *c)
 {
     struct pawli_pg_stalled stalled = { .conn = c->conn,
                                         .host = c->hosts.current,
@@ -542,7 +543,7 @@ static bool resume(void *arg, const struct pawli_pg_stalled *stalled)
     if (c->state >= PAWLI_PG_IDLE || c->state == PAWLI_PG_DORMANT || c->was_resumed ||
         (has_logged_in && c->hosts.current == stalled->host))
         return false;
-    set_aside(c);
+    keep_as_stalled(c);
     close_socket(c);
     pawli_hosts_return_to(&c->hosts, stalled->host, &stalled->address);
     c->conn = stalled->conn;
@@ -614,7 +615,7 @@ static void on_timer(struct pawli_timer *timer)
         return;
     if (c->state == PAWLI_PG_BUSY)
         pawli_hosts_hurry(&c->hosts);
-    set_aside(c);
+    keep_as_stalled(c);
     disconnect(c, PAWL_EINDETERMINATE, timeout_reason(c));
 }
 

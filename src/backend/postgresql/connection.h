@@ -54,8 +54,9 @@ struct pawli_pg_connection {
     enum pawli_pg_state state;
     bool has_pooler; /* then no notifications arrive */
     bool lacks_tls;  /* to another machine, although the address allows TLS */
-    bool is_trusted; /* no password, peer or certificate can have identified this client */
-    bool has_table;  /* pawl.entry existed at the login */
+    bool
+        lacks_authentication; /* no password, peer or certificate can have identified this client */
+    bool has_table;           /* pawl.entry existed at the login */
     char channel[sizeof "pawl_" + PAWLI_ID_LEN];
 
     /* The server's clock is at least this far ahead of the boot clock. The owner updates it. */

@@ -61,7 +61,7 @@ static const char *op_name(const struct pawli_ordered_request *request)
     case PAWLI_ORDERED_LIST:
         if (request->only_holders)
             return "peek";
-        return request->details ? "inspect" : "list";
+        return request->wants_details ? "inspect" : "list";
     case PAWLI_ORDERED_CREATE:
         return "create";
     case PAWLI_ORDERED_UPDATE:
@@ -88,10 +88,11 @@ bool pawli_pg_format_request(struct pawli_buf *out, const struct pawli_ordered_r
 
     end = stpcpy(stpcpy(stpcpy(start, "\"("), op_name(request)), "," BYTEA);
     end = pawli_pg_hex(end, request->name->text, request->name->len);
-    end += snprintf(end, REQUEST_SIZE - 64,
-                    ",%" PRId64 ",%c,%.*s,%" PRId64 ",%" PRId64 ",%" PRId64 ",%d,%d," BYTEA,
-                    min_token, request->lists ? 't' : 'f', PAWLI_ID_LEN, id, request->entry.created,
-                    request->entry.version, request->lease_ms, (int)written.mode, written.limit);
+    end +=
+        snprintf(end, REQUEST_SIZE - 64,
+                 ",%" PRId64 ",%c,%.*s,%" PRId64 ",%" PRId64 ",%" PRId64 ",%d,%d," BYTEA, min_token,
+                 request->wants_list ? 't' : 'f', PAWLI_ID_LEN, id, request->entry.created,
+                 request->entry.version, request->lease_ms, (int)written.mode, written.limit);
     end = stpcpy(pawli_pg_hex(end, written.value, value_len), ",");
     if (request->timeout_ns != 0 && request->timeout_ns != PAWLI_NEVER) {
         int64_t left_ns = MAX(request->timeout_ns - now_ns, 0);

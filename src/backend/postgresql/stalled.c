@@ -122,7 +122,7 @@ static bool is_at(const struct pawli_pg_stalled *stalled, const struct pawli_add
 bool pawli_pg_stalled_allow_login(struct pawli_list *list, const struct pawli_address *address)
 {
     int n_excess = -PAWLI_PG_STALLED_MAX;
-    int64_t latest_ns = 0;
+    int64_t latest_ns = 0, delay_ns;
 
     FOR_EACH (struct pawli_pg_stalled, stalled, list, link) {
         if (is_at(stalled, address)) {
@@ -130,8 +130,10 @@ bool pawli_pg_stalled_allow_login(struct pawli_list *list, const struct pawli_ad
             latest_ns = stalled->since_ns;
         }
     }
-    return n_excess < 0 || pawli_boot_ns() - latest_ns >= PROBE_DELAY_NS
-                                                              << MIN(n_excess, DOUBLINGS_MAX);
+    if (n_excess < 0)
+        return true;
+    delay_ns = PROBE_DELAY_NS << MIN(n_excess, DOUBLINGS_MAX);
+    return pawli_boot_ns() - latest_ns >= delay_ns;
 }
 
 void pawli_pg_stalled_format(struct pawli_list *list, char *ret_text, size_t size)
@@ -141,8 +143,8 @@ void pawli_pg_stalled_format(struct pawli_list *list, char *ret_text, size_t siz
         pawli_text_append(ret_text, size, "%s ", stalled->process);
 }
 
-size_t pawli_pg_stalled_keep(struct pawli_list *list, const struct pawli_address *address,
-                             const char *alive)
+size_t pawli_pg_stalled_close_exited(struct pawli_list *list, const struct pawli_address *address,
+                                     const char *alive)
 {
     size_t n_alive = 0;
 

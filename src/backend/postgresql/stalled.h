@@ -43,8 +43,8 @@ bool pawli_pg_stalled_allow_login(struct pawli_list *list, const struct pawli_ad
 void pawli_pg_stalled_format(struct pawli_list *list, char *ret_text, size_t size);
 /* Closes the connections to @address whose process is known and is not among the words of @alive.
  * Returns how many are among them. */
-size_t pawli_pg_stalled_keep(struct pawli_list *list, const struct pawli_address *address,
-                             const char *alive);
+size_t pawli_pg_stalled_close_exited(struct pawli_list *list, const struct pawli_address *address,
+                                     const char *alive);
 /* Closes the connections whose process is not known. */
 void pawli_pg_stalled_close_unknown(struct pawli_list *list);
 void pawli_pg_stalled_close_all(struct pawli_list *list);

@@ -28,8 +28,8 @@ struct pawli_pg_statement {
     const char *sql;
     int n_params;
     const char *const *params;
-    PGresult *rows;                         /* after a success; the caller frees them */
-    bool has_pooler, lacks_tls, is_trusted; /* of the connection that ran it */
+    PGresult *rows;                                   /* after a success; the caller frees them */
+    bool has_pooler, lacks_tls, lacks_authentication; /* of the connection that ran it */
 };
 
 /* What a query is for. The first four lead to a batch, and `running` has its requests. */

@@ -191,7 +191,7 @@ static void on_children(int rc, const struct String_vector *children, const void
     for (int32_t i = 0; i < children->count; i++) {
         struct pawli_entry *entry = &op->entries[op->n_entries];
         if (children->data[i] == NULL || !pawli_zk_parse_contender(children->data[i], entry) ||
-            (!op->request->lists && strstr(children->data[i], op->request->id) == NULL))
+            (!op->request->wants_list && strstr(children->data[i], op->request->id) == NULL))
             continue;
         if (snprintf(entry->key, sizeof entry->key, "%s", children->data[i]) >=
             PAWLI_ENTRY_KEY_SIZE)
@@ -267,7 +267,8 @@ static void read_entries(struct pawli_zk_task *task)
 
     task->step = finish_list;
     sort_entries(op);
-    if (op->n_entries > 0 && (request->details || !request->lists || op->entries->version < 0))
+    if (op->n_entries > 0 &&
+        (request->wants_details || !request->wants_list || op->entries->version < 0))
         op->n_to_read = op->n_entries; /* -1 means that the sequence has overflowed */
     else if (op->n_entries > 0 && request->for_reader && op->entries->mode == PAWL_MODE_EXCLUSIVE)
         op->n_to_read = 1;
@@ -284,7 +285,7 @@ static void send_list(struct operation *op)
 
     pawli_zk_sent(&op->task,
                   zoo_aget_children(session->handle, parent_path(op), 0, on_children, op));
-    if (op->request->lists && !op->request->knows_offset)
+    if (op->request->wants_list && !op->request->knows_offset)
         pawli_zk_sent(&op->task,
                       zoo_aget(session->handle, session->store->offset_path, 0, on_offset, op));
 }
@@ -299,7 +300,7 @@ static void start_read(struct pawli_zk_task *task)
      * with the leader before it runs the next request. */
     if (!request->may_lag)
         pawli_zk_sent(task, zoo_async(task->session->handle, "/", pawli_zk_on_string, task));
-    if (request->lists || request->entry.created == 0) {
+    if (request->wants_list || request->entry.created == 0) {
         send_list(op);
     } else if ((op->entries = calloc(1, sizeof *op->entries)) == NULL) {
         set_error(op, PAWL_ENOMEM, NULL);
@@ -362,7 +363,7 @@ static void send_create(struct operation *op)
     pawli_zk_sent(task, zoo_acreate2(handle, entry_path(op, key), op->request->value,
                                      (int)strlen(op->request->value), pawli_zk_acl(task),
                                      ZOO_EPHEMERAL_SEQUENTIAL, on_created, op));
-    if (op->request->lists)
+    if (op->request->wants_list)
         send_list(op);
 }
 
@@ -585,7 +586,7 @@ static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_requ
 struct node_watch {
     struct pawli_zk_task task; /* reads the node, which sets ZooKeeper's watch */
     bool is_reading;
-    struct pawli_ordered_watch *owner; /* NULL after unwatch; then the task frees it */
+    struct pawli_ordered_watch *view_watch; /* NULL after unwatch; then the task frees it */
     struct pawli_list link;
     struct pawli_map_node by_path;
     char path[PATH_SIZE];
@@ -598,10 +599,10 @@ static void on_watch_read(struct pawli_zk_task *task)
     struct node_watch *watch = (struct node_watch *)task;
 
     watch->is_reading = false;
-    if (watch->owner == NULL)
+    if (watch->view_watch == NULL)
         free(watch);
     else if (task->rc != ZOK && !task->denied)
-        pawli_watch_fired(watch->owner, PAWLI_WATCH_UNKNOWN);
+        pawli_watch_fired(watch->view_watch, PAWLI_WATCH_UNKNOWN);
 }
 
 static void on_watch_failed(struct pawli_zk_task *task, int error, const char *detail)
@@ -615,19 +616,19 @@ static void on_watched_entry(int rc, const char *value, int len, const struct St
                              const void *data)
 {
     struct node_watch *watch = pawli_zk_replied(rc, data);
-    struct pawli_ordered_watch *owner = watch->owner;
+    struct pawli_ordered_watch *view_watch = watch->view_watch;
 
     (void)stat;
     /* With several sessions, another one may have listed the node, and this session's server may
      * not have seen it yet. So a missing node proves a deletion only if there is one session. */
-    if (owner != NULL && rc == ZNONODE && watch->task.session->next == NULL) {
-        pawli_watch_fired(owner, PAWLI_WATCH_GONE);
-    } else if (owner != NULL && rc == ZOK && owner->on_downgrade) {
+    if (view_watch != NULL && rc == ZNONODE && watch->task.session->next == NULL) {
+        pawli_watch_fired(view_watch, PAWLI_WATCH_GONE);
+    } else if (view_watch != NULL && rc == ZOK && view_watch->on_downgrade) {
         char *text = copy_value(value, len);
         struct pawli_record record;
 
         if (pawli_record_parse(text, &record) && record.mode == PAWL_MODE_SHARED)
-            pawli_watch_fired(owner, PAWLI_WATCH_SHARED);
+            pawli_watch_fired(view_watch, PAWLI_WATCH_SHARED);
         free(text);
     }
 }
@@ -638,7 +639,7 @@ static void send_watch(struct pawli_zk_task *task)
     struct node_watch *watch = (struct node_watch *)task;
 
     task->step = on_watch_read;
-    if (watch->owner == NULL)
+    if (watch->view_watch == NULL)
         free(watch);
     else
         pawli_zk_sent(task,
@@ -652,19 +653,21 @@ static void submit_watch(struct pawli_zk_store *store, struct node_watch *watch)
     pawli_zk_submit(store->sessions, &watch->task);
 }
 
-static void *start_watch(struct pawli_ordered_store *ordered, struct pawli_ordered_watch *owner)
+static void *start_watch(struct pawli_ordered_store *ordered,
+                         struct pawli_ordered_watch *view_watch)
 {
     struct pawli_zk_store *store = (struct pawli_zk_store *)ordered;
     struct node_watch *watch = malloc(sizeof *watch);
 
     if (watch == NULL)
         return NULL;
-    append_key(watch->path + lock_path(store, owner->name, watch->path), owner->entry.key);
+    append_key(watch->path + lock_path(store, view_watch->name, watch->path),
+               view_watch->entry.key);
     if (pawli_map_add(&store->watches_by_path, &watch->by_path, hash_path(watch->path)) < 0) {
         free(watch);
         return NULL;
     }
-    watch->owner = owner;
+    watch->view_watch = view_watch;
     pawli_list_append(&store->watches, &watch->link);
     submit_watch(store, watch);
     return watch;
@@ -676,7 +679,7 @@ static void stop_watch(void *handle)
 
     pawli_map_remove(&watch->task.session->store->watches_by_path, &watch->by_path);
     pawli_list_remove(&watch->link);
-    watch->owner = NULL;
+    watch->view_watch = NULL;
     if (!watch->is_reading)
         free(watch);
 }
@@ -693,7 +696,7 @@ static void on_node_changed(struct pawli_zk_store *store, const char *path, bool
         if (strcmp(watch->path, path) != 0)
             continue;
         if (deleted || watch->is_reading)
-            pawli_watch_fired(watch->owner, deleted ? PAWLI_WATCH_GONE : PAWLI_WATCH_UNKNOWN);
+            pawli_watch_fired(watch->view_watch, deleted ? PAWLI_WATCH_GONE : PAWLI_WATCH_UNKNOWN);
         else
             submit_watch(store, watch);
     }
@@ -707,7 +710,7 @@ static void on_status_changed(struct pawli_zk_session *session)
         store->longest = session;
     store->ordered.status = store->sessions->status;
     while (session == store->sessions && session->status != 0 && !pawli_list_empty(&store->watches))
-        pawli_watch_fired(PAWLI_LIST_POP(&store->watches, struct node_watch, link)->owner,
+        pawli_watch_fired(PAWLI_LIST_POP(&store->watches, struct node_watch, link)->view_watch,
                           PAWLI_WATCH_UNKNOWN);
     pawli_ordered_set_state(&store->ordered, session->status, session->detail);
 }

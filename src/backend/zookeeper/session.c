@@ -23,7 +23,7 @@
 #include "util/list.h"
 #include "util/timers.h"
 
-#define PACKETS_PER_TURN 256
+#define PACKETS_PER_ITERATION 256
 
 static struct pawli_loop *loop_of(const struct pawli_zk_session *s)
 {
@@ -81,7 +81,7 @@ void pawli_zk_sent(struct pawli_zk_task *task, int rc)
     if (s->deadline_ns == PAWLI_NEVER)
         restart_reply_timeout(s);
     if (rc != ZOK)
-        s->broken = rc;
+        s->connection_error = rc;
 }
 
 void *pawli_zk_replied(int rc, const void *data)
@@ -93,8 +93,8 @@ void *pawli_zk_replied(int rc, const void *data)
     task->denied |= rc == ZNOAUTH;
     if (rc == ZCONNECTIONLOSS || rc == ZOPERATIONTIMEOUT || rc == ZSESSIONEXPIRED ||
         rc == ZSESSIONMOVED || rc == ZAUTHFAILED || rc == ZCLOSING)
-        s->broken = rc;
-    if (s->broken == ZOK && --task->n_pending == 0) {
+        s->connection_error = rc;
+    if (s->connection_error == ZOK && --task->n_pending == 0) {
         pawli_list_remove(&task->link);
         pawli_list_append(&s->replied, &task->link);
     }
@@ -217,7 +217,7 @@ static void close_handle(struct pawli_zk_session *s, enum pawli_close_mode mode)
         (void)zookeeper_close(s->handle);
     s->fd = -1;
     s->handle = NULL;
-    s->broken = ZOK;
+    s->connection_error = ZOK;
     s->state = PAWLI_ZK_DISCONNECTED;
     s->heartbeat_at_ns = PAWLI_NEVER;
     s->probe.n_pending = 0;
@@ -439,13 +439,13 @@ static void process_socket(struct pawli_zk_session *s, unsigned what)
     int events = ZOOKEEPER_READ | ((what & PAWLI_OUT) != 0 ? ZOOKEEPER_WRITE : 0);
     int rc = ZOK;
 
-    for (int i = 0; i < PACKETS_PER_TURN && rc == ZOK && s->broken == ZOK; i++)
+    for (int i = 0; i < PACKETS_PER_ITERATION && rc == ZOK && s->connection_error == ZOK; i++)
         rc = zookeeper_process(s->handle, events);
     if (s->state == PAWLI_ZK_CONNECTING && s->id.client_id != 0 &&
         zoo_state(s->handle) == ZOO_EXPIRED_SESSION_STATE)
         replace_expired_session(s);
     else if (rc != ZOK && rc != ZNOTHING)
-        s->broken = rc;
+        s->connection_error = rc;
     else if (s->state == PAWLI_ZK_CONNECTING && zoo_state(s->handle) == ZOO_CONNECTED_STATE)
         verify_server(s);
 }
@@ -457,19 +457,19 @@ static void check_connection(struct pawli_zk_session *s)
 
     /* When a send fails, libzookeeper drops the connection, and zookeeper_interest() would then
      * reconnect by itself. This module chooses the server, so detect the loss before that call. */
-    if (s->broken == ZOK && s->state != PAWLI_ZK_CONNECTING &&
+    if (s->connection_error == ZOK && s->state != PAWLI_ZK_CONNECTING &&
         zoo_state(s->handle) != ZOO_CONNECTED_STATE)
-        s->broken = ZCONNECTIONLOSS;
-    if (s->broken == ZOK)
-        s->broken = zookeeper_interest(s->handle, &fd, &interest, &unused);
+        s->connection_error = ZCONNECTIONLOSS;
+    if (s->connection_error == ZOK)
+        s->connection_error = zookeeper_interest(s->handle, &fd, &interest, &unused);
 
-    if (s->broken == ZAUTHFAILED)
+    if (s->connection_error == ZAUTHFAILED)
         disconnect(s, PAWL_EAUTH, "the server rejects digest authentication");
-    else if (s->broken != ZOK)
+    else if (s->connection_error != ZOK)
         disconnect(s, PAWL_ECONNECT,
                    s->state == PAWLI_ZK_CONNECTING
                        ? "connection refused or closed; is ZooKeeper running, with a quorum?"
-                       : zerror(s->broken));
+                       : zerror(s->connection_error));
     else if (pawli_boot_ns() >= s->deadline_ns)
         disconnect(s, PAWL_ECONNECT, PAWLI_NO_REPLY);
     else if (pawli_loop_watch(loop_of(s), &s->watch, s->fd,
@@ -507,7 +507,7 @@ static void run_session(struct pawli_zk_session *s)
         task->step(task);
     if (pawli_boot_ns() >= s->heartbeat_at_ns)
         send_heartbeat(s);
-    while (s->state == PAWLI_ZK_CONNECTED && s->broken == ZOK &&
+    while (s->state == PAWLI_ZK_CONNECTED && s->connection_error == ZOK &&
            (task = PAWLI_LIST_POP(&s->queued, struct pawli_zk_task, link)) != NULL)
         task->step(task);
     if (s->handle != NULL)

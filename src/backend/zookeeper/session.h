@@ -96,8 +96,8 @@ struct pawli_zk_session {
 
     /* Private. */
     enum pawli_zk_state state;
-    int broken;          /* the ZooKeeper error that ended the connection, or ZOK */
-    int64_t deadline_ns; /* of the state; while connected, of the next reply */
+    int connection_error; /* the ZooKeeper error that ended the connection, or ZOK */
+    int64_t deadline_ns;  /* of the state; while connected, of the next reply */
     int64_t dialed_ns;
     size_t n_failures; /* since the last good connection */
     struct pawli_backoff backoff;

@@ -226,7 +226,7 @@ static void observe(void)
 {
     struct pawli_ordered_request list = { .op = PAWLI_ORDERED_LIST,
                                           .name = world.name,
-                                          .lists = true };
+                                          .wants_list = true };
     const struct pawli_entry *old = world.queue;
     size_t old_len = world.queue_len;
 
@@ -284,7 +284,7 @@ static int execute_in_session(struct message *message)
         request->entry.session = find_node(request->entry.key)->session;
     request->ttl_ms = world.settings.session_ms;
     entries = (struct pawli_entry *)request->entries;
-    for (size_t i = 0; i < request->n_entries && !request->details; i++)
+    for (size_t i = 0; i < request->n_entries && !request->wants_details; i++)
         entries[i].created = entries[i].version = entries[i].session = 0;
     return result;
 }
