@@ -168,7 +168,7 @@ static void cache_refresh(struct cache *cache)
 
 /* ==== JSON. Running out of memory gives NULL, which ends as status 500. ==== */
 
-static json_t *append(json_t *array, json_t *item)
+static json_t *append_or_free(json_t *array, json_t *item)
 {
     if (json_array_append_new(array, item) == 0)
         return array;
@@ -178,7 +178,7 @@ static json_t *append(json_t *array, json_t *item)
 
 static json_t *text_json(const char *text)
 {
-    char escaped[NAME_TEXT];
+    char escaped[NAME_TEXT_SIZE];
 
     return json_string(printable_message(text, escaped, sizeof escaped));
 }
@@ -215,9 +215,9 @@ static json_t *lock_json(const struct row *row, const char *name)
     json_t *holders = json_array(), *waiters = json_array();
 
     for (size_t i = 0; i < lock->holders_len; i++)
-        holders = append(holders, holder_json(lock, lock->holders[i]));
+        holders = append_or_free(holders, holder_json(lock, lock->holders[i]));
     for (size_t i = 0; i < lock->waiters_len; i++)
-        waiters = append(waiters, waiter_json(lock->waiters[i]));
+        waiters = append_or_free(waiters, waiter_json(lock->waiters[i]));
     return json_pack("{ss ss ss si sI sI so so}", "name", name, "state", verdict_name(row->verdict),
                      "mode", mode_name(lock->mode), "limit", lock->limit, "n_holders",
                      (json_int_t)lock->n_holders, "n_waiters", (json_int_t)lock->n_waiters,
@@ -229,13 +229,13 @@ static json_t *finding_json(const struct pawl_finding *f)
     json_t *args = json_array();
 
     for (size_t i = 0; i < f->n_args; i++)
-        args = append(args, text_json(f->args[i]));
+        args = append_or_free(args, text_json(f->args[i]));
     return json_pack("{ss ss so so ss ss so}", "severity", severity_names[f->severity], "id", f->id,
                      "server", text_json(f->server), "message", text_json(f->message), "fix",
                      f->fix, "format", f->format, "args", args);
 }
 
-static struct totals add_up(const struct pawl_lock_list *list)
+static struct totals compute_totals(const struct pawl_lock_list *list)
 {
     struct totals t = { .locks = (json_int_t)list->n_locks };
 
@@ -262,7 +262,7 @@ static struct totals add_up(const struct pawl_lock_list *list)
 
 static json_t *totals_json(struct totals t)
 {
-    char name[NAME_TEXT] = "";
+    char name[NAME_TEXT_SIZE] = "";
 
     if (t.longest_held != NULL)
         (void)printable(t.longest_held->name, t.longest_held->name_len, name, sizeof name);
@@ -294,7 +294,7 @@ static long query_count(struct http_request *request, const char *name, long fal
     return count;
 }
 
-static bool matches(const struct pawl_lock_info *lock, const char *name, const char *search)
+static bool matches_search(const struct pawl_lock_info *lock, const char *name, const char *search)
 {
     if (search == NULL || strcasestr(name, search) != NULL)
         return true;
@@ -312,7 +312,7 @@ static void reply_locks(struct http_request *request, const struct cache *cache)
     long limit = query_count(request, "limit", PAGE_DEFAULT, PAGE_MAX);
     long contended = query_count(request, "contended", 0, 1);
     json_int_t matched = 0;
-    char name[NAME_TEXT];
+    char name[NAME_TEXT_SIZE];
 
     if (offset < 0 || limit < 0 || contended < 0)
         return;
@@ -322,18 +322,18 @@ static void reply_locks(struct http_request *request, const struct cache *cache)
 
         (void)printable(lock->name, lock->name_len, name, sizeof name);
         if ((contended && lock->n_waiters == 0) || (exact != NULL && strcmp(name, exact) != 0) ||
-            !matches(lock, name, search))
+            !matches_search(lock, name, search))
             continue;
         if (matched >= offset && matched < offset + limit)
-            locks = append(locks, lock_json(&cache->rows[i], name));
+            locks = append_or_free(locks, lock_json(&cache->rows[i], name));
         matched++;
     }
     json_t *reply =
         json_pack("{so sI sb sb sI so sI so}", "store", text_json(redacted_url), "age_ms",
                   (json_int_t)(now_ms() - cache->loaded_ms), "truncated", cache->list->truncated,
                   "may_miss_shards", cache->list->may_miss_shards, "n_unreadable",
-                  (json_int_t)cache->list->n_unreadable, "totals", totals_json(add_up(cache->list)),
-                  "matched", matched, "locks", locks);
+                  (json_int_t)cache->list->n_unreadable, "totals",
+                  totals_json(compute_totals(cache->list)), "matched", matched, "locks", locks);
     http_reply_json(request, 200, reply);
 }
 
@@ -342,7 +342,7 @@ static void reply_doctor(struct http_request *request, const struct cache *cache
     json_t *findings = json_array();
 
     for (size_t i = 0; i < cache->report->n_findings; i++)
-        findings = append(findings, finding_json(cache->report->findings[i]));
+        findings = append_or_free(findings, finding_json(cache->report->findings[i]));
     http_reply_json(
         request, 200,
         json_pack("{ss so}", "worst", severity_names[cache->report->worst], "findings", findings));
@@ -365,7 +365,7 @@ static void reply_metrics(struct http_request *request, const struct cache *cach
     print_gauge(out, "up", cache->result == PAWL_OK, "1 if the last scan succeeded.");
     print_gauge(out, "scan_seconds", (double)cache->duration_ms / 1000, "Duration of the scan.");
     if (cache->result == PAWL_OK) {
-        struct totals t = add_up(cache->list);
+        struct totals t = compute_totals(cache->list);
 
         print_gauge(out, "scan_truncated", cache->list->truncated,
                     "1 if max-keys was reached, or a proxy may hide shards.");
@@ -394,7 +394,8 @@ static void reply_store_error(struct http_request *request, const struct cache *
 
 typedef void reply_fn(struct http_request *request, const struct cache *cache);
 
-static void serve(struct http_request *request, struct cache *cache, reply_fn *ok, reply_fn *failed)
+static void serve_from_cache(struct http_request *request, struct cache *cache, reply_fn *ok,
+                             reply_fn *failed)
 {
     pthread_mutex_lock(&cache->mutex);
     cache_refresh(cache);
@@ -405,11 +406,11 @@ static void serve(struct http_request *request, struct cache *cache, reply_fn *o
 void api_handle(struct http_request *request)
 {
     if (strcmp(request->path, "/api/locks") == 0)
-        serve(request, &locks_cache, reply_locks, reply_store_error);
+        serve_from_cache(request, &locks_cache, reply_locks, reply_store_error);
     else if (strcmp(request->path, "/api/doctor") == 0)
-        serve(request, &report_cache, reply_doctor, reply_store_error);
+        serve_from_cache(request, &report_cache, reply_doctor, reply_store_error);
     else if (strcmp(request->path, "/metrics") == 0)
-        serve(request, &locks_cache, reply_metrics, reply_metrics);
+        serve_from_cache(request, &locks_cache, reply_metrics, reply_metrics);
     else
         reply_problem(request, 404, "Expected /, /api/locks, /api/doctor or /metrics");
 }

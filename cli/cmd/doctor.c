@@ -163,7 +163,7 @@ enum relation {
 };
 
 /* A depth-first search from a lock to the locks that its holders wait for. */
-struct search {
+struct deadlock_search {
     const struct pawl_lock_list *list;
     enum relation min_relation;
     bool *visited;
@@ -226,7 +226,7 @@ static void check_queue(const struct pawl_lock_info *lock)
     }
 }
 
-static bool holder_waits_for(const struct search *s, const struct pawl_lock_info *held,
+static bool holder_waits_for(const struct deadlock_search *s, const struct pawl_lock_info *held,
                              const struct pawl_lock_info *wanted)
 {
     for (size_t i = 0; held != wanted && i < wanted->waiters_len; i++)
@@ -235,7 +235,7 @@ static bool holder_waits_for(const struct search *s, const struct pawl_lock_info
     return false;
 }
 
-static void describe_path(struct search *s, size_t first, size_t last)
+static void describe_path(struct deadlock_search *s, size_t first, size_t last)
 {
     s->description = "";
     for (size_t i = first; i <= last; i++)
@@ -244,7 +244,7 @@ static void describe_path(struct search *s, size_t first, size_t last)
 }
 
 /* Continues from path[depth]. Returns a lock on a cycle, or NULL. */
-static const struct pawl_lock_info *find_cycle(struct search *s, size_t depth)
+static const struct pawl_lock_info *find_cycle(struct deadlock_search *s, size_t depth)
 {
     const struct pawl_lock_info *found = NULL;
 
@@ -269,7 +269,7 @@ static const struct pawl_lock_info *find_cycle(struct search *s, size_t depth)
     return found;
 }
 
-static void check_cycles(struct search *s)
+static void check_cycles(struct deadlock_search *s)
 {
     const struct pawl_lock_info *found = find_cycle(s, 0);
     bool certain = found != NULL;
@@ -305,7 +305,7 @@ static void check_waiters(struct pawl_client *client, const struct pawl_lock_inf
     struct pawl_lock_list *list = NULL;
     int rc = pawl_list(client, NULL, 0, MAX_SCANNED_KEYS, &list);
     const struct pawl_lock_info *listed = list_find(list, info);
-    struct search s = { .list = list, .min_relation = SAME_TASK };
+    struct deadlock_search s = { .list = list, .min_relation = SAME_TASK };
 
     report_section("chain", _("Waiters"));
     check_queue(info);

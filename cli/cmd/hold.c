@@ -26,7 +26,7 @@
 #include "sys/process.h"
 #include "sys/signals.h"
 
-struct hold {
+struct hold_command {
     struct lock_args args;
     struct lock_request request;
     int signal_fd;
@@ -38,7 +38,7 @@ struct hold {
 };
 
 /* Prints @result and returns its exit code. */
-static int report_result(const struct hold *h, int result)
+static int report_result(const struct hold_command *h, int result)
 {
     if (result == PAWL_EBUSY)
         print_error(_("%s: another owner holds the lock. See: %s"), h->args.display_name,
@@ -63,7 +63,7 @@ static int pending_signal_code(int signal_fd)
 
 static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
-    struct hold *h = arg;
+    struct hold_command *h = arg;
 
     h->lock = lock;
     if (h->wait_code != 0 || result == PAWL_OK)
@@ -76,11 +76,11 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
     }
 }
 
-static void parse_arguments(struct hold *h, const struct option_spec *specs, int argc, char **argv,
-                            int n_args)
+static void parse_arguments(struct hold_command *h, const struct option_spec *specs, int argc,
+                            char **argv, int n_args)
 {
-    *h = (struct hold){ .request = { .args = &h->args, .done = on_acquired, .arg = h },
-                        .status_fd = -1 };
+    *h = (struct hold_command){ .request = { .args = &h->args, .done = on_acquired, .arg = h },
+                                .status_fd = -1 };
     lock_args_init(&h->args);
     options_parse(argc, argv, specs);
     if (argc - optind < 1 || argc - optind > n_args)
@@ -96,7 +96,7 @@ static void parse_arguments(struct hold *h, const struct option_spec *specs, int
 
 /* Waits for the lock. A signal cancels the wait, as does the exit of @pid_fd's process (-1: none)
  * or of the parent with --background. Returns 0 or an exit code. */
-static int wait_for_lock(struct hold *h, int pid_fd)
+static int wait_for_lock(struct hold_command *h, int pid_fd)
 {
     struct pollfd fds[] = { { pawl_client_fd(h->request.client), POLLIN, 0 },
                             { h->signal_fd, POLLIN, 0 },
@@ -121,7 +121,7 @@ static int wait_for_lock(struct hold *h, int pid_fd)
     return h->wait_code;
 }
 
-static int open_and_wait(struct hold *h, int pid_fd)
+static int open_and_wait(struct hold_command *h, int pid_fd)
 {
     int code;
 
@@ -131,7 +131,7 @@ static int open_and_wait(struct hold *h, int pid_fd)
 }
 
 /* @handle is NULL if the caller gets no hold to release; then the owner is printed. */
-static int print_handle(const struct hold *h, uint64_t token, const char *handle)
+static int print_handle(const struct hold_command *h, uint64_t token, const char *handle)
 {
     const char *owner = pawl_owner_text(h->request.owner);
 
@@ -150,7 +150,7 @@ static int print_handle(const struct hold *h, uint64_t token, const char *handle
 
 /* Reentry keeps the original maximum hold. Warns and returns true if that leaves much less than
  * @wanted_ms. */
-static bool warn_if_capped(const struct hold *h, int64_t wanted_ms)
+static bool warn_if_capped(const struct hold_command *h, int64_t wanted_ms)
 {
     int64_t left_ms = pawl_lock_max_hold_remaining_ms(h->lock);
 
@@ -163,7 +163,7 @@ static bool warn_if_capped(const struct hold *h, int64_t wanted_ms)
 }
 
 /* Releases the hold that --owner names. A plain owner names none: PAWL_ENOTHELD. */
-static int release_handle(const struct hold *h)
+static int release_handle(const struct hold_command *h)
 {
     if (h->args.owner == NULL || strcmp(h->args.owner, pawl_owner_text(h->request.owner)) == 0)
         return PAWL_ENOTHELD;
@@ -171,7 +171,7 @@ static int release_handle(const struct hold *h)
 }
 
 /* Detaches the hold and prints its handle. Releases the hold if the handle cannot be printed. */
-static int detach_and_print(struct hold *h)
+static int detach_and_print(struct hold_command *h)
 {
     char handle[PAWL_DETACHED_SIZE];
     uint64_t token = pawl_lock_token(h->lock);
@@ -189,7 +189,7 @@ static int detach_and_print(struct hold *h)
 
 int command_acquire(int argc, char **argv)
 {
-    struct hold h;
+    struct hold_command h;
     const struct option_spec specs[] = { LOCK_OPTIONS(h.args), { 0 } };
     int code;
 
@@ -206,7 +206,7 @@ int command_acquire(int argc, char **argv)
 }
 
 /* Explains why nothing was released, and returns the exit code. */
-static int report_not_held(const struct hold *h)
+static int report_not_held(const struct hold_command *h)
 {
     struct pawl_lock_info *info = NULL;
     int rc = pawl_inspect(h->request.client, h->args.name, &info);
@@ -225,7 +225,7 @@ static int report_not_held(const struct hold *h)
 
 int command_release(int argc, char **argv)
 {
-    struct hold h;
+    struct hold_command h;
     const struct option_spec specs[] = {
         { "owner", OPTION_STRING, .variable = &h.args.owner },
         { 0 },
@@ -251,7 +251,7 @@ int command_release(int argc, char **argv)
 
 /* Holds the lock until the process exits. After a signal or a revocation the process may still be
  * working, so this command exits without releasing and lets the lease expire. */
-static int hold_until_exit(struct hold *h, int pid_fd)
+static int hold_until_exit(struct hold_command *h, int pid_fd)
 {
     struct pollfd fds[] = { { pid_fd, POLLIN, 0 },
                             { pawl_lock_fd(h->lock), POLLIN, 0 },
@@ -283,7 +283,7 @@ static int hold_until_exit(struct hold *h, int pid_fd)
 }
 
 /* Forks, and returns only in the child. The parent exits with the status that the child sends. */
-static void fork_background(struct hold *h)
+static void fork_background(struct hold_command *h)
 {
     unsigned char status = EXIT_REFUSED;
     int status_pipe[2];
@@ -304,7 +304,7 @@ static void fork_background(struct hold *h)
 
 /* Sends @code to the parent, then closes the pipes and other descriptors that a caller might wait
  * on. Returns @code, or EXIT_NO if the parent has exited. */
-static int detach_from_parent(const struct hold *h, int code)
+static int detach_from_parent(const struct hold_command *h, int code)
 {
     unsigned char status = (unsigned char)code;
     struct stat err;
@@ -323,7 +323,7 @@ static int detach_from_parent(const struct hold *h, int code)
 int command_hold(int argc, char **argv)
 {
     static struct deferred_messages messages;
-    struct hold h;
+    struct hold_command h;
     const struct option_spec specs[] = {
         LOCK_OPTIONS(h.args),
         { "for-pid", OPTION_NUMBER, &h.pid, .min = 1, .max = 4194304 },

@@ -31,14 +31,14 @@ struct bucket {
 };
 
 /* A histogram of hold times. */
-struct holds {
+struct hold_histogram {
     struct bucket *buckets;
     size_t n_buckets;
-    size_t n;    /* total number of holds */
-    size_t open; /* holds that were still active when sampling ended */
+    size_t n;        /* total number of holds */
+    size_t n_active; /* holds that were still active when sampling ended */
 };
 
-static void add_holds(struct holds *h, int64_t ms, size_t n)
+static void add_holds(struct hold_histogram *h, int64_t ms, size_t n)
 {
     h->buckets = check_allocation(reallocarray(h->buckets, h->n_buckets + 1, sizeof *h->buckets));
     h->buckets[h->n_buckets++] = (struct bucket){ ms, n };
@@ -46,7 +46,7 @@ static void add_holds(struct holds *h, int64_t ms, size_t n)
 }
 
 /* Returns the hold time at zero-based @rank. The buckets must be sorted. */
-static int64_t hold_time_at(const struct holds *h, size_t rank)
+static int64_t hold_time_at(const struct hold_histogram *h, size_t rank)
 {
     const struct bucket *bucket = h->buckets;
 
@@ -56,7 +56,7 @@ static int64_t hold_time_at(const struct holds *h, size_t rank)
 }
 
 /* Records and counts the holds in @before that are missing from @after, which may be NULL. */
-static size_t record_ended(struct holds *holds, const struct pawl_lock_list *before,
+static size_t record_ended(struct hold_histogram *holds, const struct pawl_lock_list *before,
                            const struct pawl_lock_list *after, int64_t extra_ms)
 {
     size_t n = 0;
@@ -76,15 +76,16 @@ static size_t record_ended(struct holds *holds, const struct pawl_lock_list *bef
 }
 
 /* Polls the locks. Only a failure of the first poll is fatal. Returns an exit code. */
-static int sample(const char *pattern, int64_t for_ms, int64_t every_ms, struct holds *holds)
+static int sample_hold_times(const char *pattern, int64_t for_ms, int64_t every_ms,
+                             struct hold_histogram *holds)
 {
-    int64_t end_ms = boot_ns() / MS + for_ms, left_ms;
+    int64_t end_ms = boot_ns() / NS_PER_MS + for_ms, left_ms;
     struct pawl_client *client = client_open_or_exit();
     struct pawl_lock_list *before = NULL, *after = NULL;
     int rc = pawl_list(client, pattern, 0, 0, &before);
     int code = rc < 0 ? print_list_failure(rc) : EXIT_OK;
 
-    while (before != NULL && (left_ms = end_ms - boot_ns() / MS) > 0) {
+    while (before != NULL && (left_ms = end_ms - boot_ns() / NS_PER_MS) > 0) {
         bool was_failing = rc < 0;
 
         (void)poll(NULL, 0, (int)MIN(left_ms, every_ms));
@@ -99,7 +100,7 @@ static int sample(const char *pattern, int64_t for_ms, int64_t every_ms, struct 
         }
     }
     if (before != NULL)
-        holds->open = record_ended(holds, before, NULL, 0);
+        holds->n_active = record_ended(holds, before, NULL, 0);
     pawl_lock_list_free(before);
     pawl_client_close(client);
     return code;
@@ -126,7 +127,7 @@ static int64_t round_up(int64_t ms)
     return ms;
 }
 
-static int print_recommendation(struct holds *h)
+static int print_recommendation(struct hold_histogram *h)
 {
     int64_t p50, p99, longest, lease, max;
     bool is_capped;
@@ -146,14 +147,14 @@ static int print_recommendation(struct holds *h)
     max = round_up(MAX(longest * 3, lease));
     if (common_options.json) {
         json_print(json_pack("{s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I,s:I}", "holds", (json_int_t)h->n,
-                             "open", (json_int_t)h->open, "p50_ms", (json_int_t)p50, "p99_ms",
+                             "open", (json_int_t)h->n_active, "p50_ms", (json_int_t)p50, "p99_ms",
                              (json_int_t)p99, "longest_ms", (json_int_t)longest, "lease_ms",
                              (json_int_t)lease, "max_hold_ms", (json_int_t)max, "takeover_ms",
                              (json_int_t)lease, "outage_ms", (json_int_t)(lease * 2 / 3)));
         return EXIT_OK;
     }
     (void)printf(_("observed: %zu holds (%zu still active): median %s, P99 %s, longest %s\n"), h->n,
-                 h->open, format_duration(p50), format_duration(p99), format_duration(longest));
+                 h->n_active, format_duration(p50), format_duration(p99), format_duration(longest));
     (void)printf(
         is_capped
             ? _("recommended: lease %s (automatic renewal covers longer work), maximum hold %s\n")
@@ -169,12 +170,12 @@ static int print_recommendation(struct holds *h)
 
 /* Reads the first Prometheus histogram named *_hold_seconds. Each hold counts as its bucket's upper
  * bound, or as the largest finite bound in the +Inf bucket. */
-static void read_metrics(const char *path, struct holds *h)
+static void read_metrics(const char *path, struct hold_histogram *h)
 {
     FILE *file = strcmp(path, "-") != 0 ? fopen(path, "re") : stdin;
     char *line = NULL;
     size_t size = 0;
-    char first[128] = ""; /* name of the histogram */
+    char metric_name[128] = ""; /* name of the histogram */
     long long before = 0;
     int64_t longest = 0; /* largest finite bound so far */
 
@@ -188,9 +189,9 @@ static void read_metrics(const char *path, struct holds *h)
 
         if (strstr(line, "_hold_seconds_bucket{") == NULL || le == NULL || value == NULL)
             continue;
-        if (first[0] == '\0')
-            (void)snprintf(first, sizeof first, "%.*s", (int)strcspn(line, "{"), line);
-        if (strncmp(line, first, strlen(first)) != 0)
+        if (metric_name[0] == '\0')
+            (void)snprintf(metric_name, sizeof metric_name, "%.*s", (int)strcspn(line, "{"), line);
+        if (strncmp(line, metric_name, strlen(metric_name)) != 0)
             continue;
         bound = strtod(le + 4, NULL);
         n = strtoll(value, NULL, 10);
@@ -208,7 +209,7 @@ static void read_metrics(const char *path, struct holds *h)
 
 int command_lease(int argc, char **argv)
 {
-    struct holds holds = { 0 };
+    struct hold_histogram holds = { 0 };
     const char *metrics = NULL; /* NULL: sample the store */
     int64_t for_ms = 60000, every_ms = 200;
     const struct option_spec specs[] = {
@@ -229,7 +230,7 @@ int command_lease(int argc, char **argv)
         read_metrics(metrics, &holds);
     } else {
         options_finish();
-        rc = sample(argv[optind], for_ms, every_ms, &holds);
+        rc = sample_hold_times(argv[optind], for_ms, every_ms, &holds);
     }
     if (rc == 0)
         rc = print_recommendation(&holds);

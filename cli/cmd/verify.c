@@ -37,7 +37,7 @@
 
 /* A name is tested for at least this time, and for this many turns of each worker. */
 #define MIN_NAME_MS 500
-#define MIN_TURNS 20
+#define MIN_GRANTS_PER_WORKER 20
 /* A worker starves if another gets this many times its grants, and enough to rule out chance. */
 #define STARVED_RATIO 4
 #define STARVED_MIN_GRANTS 12
@@ -50,7 +50,7 @@ static const char *const suffixes[] = { "", ":{b}", ":{a}", ":{c}", ":{d}" };
 #define MAX_NAMES ((int)(sizeof suffixes / sizeof suffixes[0]))
 
 /* Smaller than PIPE_BUF, so workers write it atomically. */
-struct section {
+struct critical_section {
     int64_t request_ns;
     int64_t enter_ns;
     int64_t leave_ns;
@@ -61,7 +61,7 @@ struct section {
 };
 
 /* What the workers have seen of one name. */
-struct tally {
+struct name_stats {
     char *name;
     size_t n_sections;
     size_t n_failures;
@@ -74,13 +74,13 @@ struct tally {
 };
 
 struct verify {
-    struct tally names[MAX_NAMES];
+    struct name_stats names[MAX_NAMES];
     int n_names;
     int64_t n_workers;
     int64_t seconds;
     int64_t hold_ms;
     bool is_fair; /* the store promises to serve waiters in order */
-    struct section *sections;
+    struct critical_section *sections;
     size_t n_sections;
     json_int_t per_worker[MAX_WORKERS];
     size_t n_overlaps;
@@ -112,11 +112,11 @@ static void run_worker(const struct verify *v, int worker, const int start_fds[2
 
     (void)client_probe(client);
     await_other_workers(start_fds);
-    end_ns = boot_ns() + total_ms * MS;
-    for (int64_t left_ms = total_ms; left_ms > 0; left_ms = (end_ns - boot_ns()) / MS) {
-        struct section s = { .worker = worker,
-                             .name = (int)((total_ms - left_ms) * v->n_names / total_ms),
-                             .request_ns = boot_ns() };
+    end_ns = boot_ns() + total_ms * NS_PER_MS;
+    for (int64_t left_ms = total_ms; left_ms > 0; left_ms = (end_ns - boot_ns()) / NS_PER_MS) {
+        struct critical_section s = { .worker = worker,
+                                      .name = (int)((total_ms - left_ms) * v->n_names / total_ms),
+                                      .request_ns = boot_ns() };
         struct pawl_lock *lock = NULL;
 
         request.wait_ms = left_ms + DRAIN_MS;
@@ -141,7 +141,7 @@ static void run_worker(const struct verify *v, int worker, const int start_fds[2
     pawl_client_close(client);
 }
 
-static void record_section(struct verify *v, const struct section *s)
+static void record_section(struct verify *v, const struct critical_section *s)
 {
     if (s->result == PAWL_OK) {
         v->sections = check_allocation(reallocarray(v->sections, v->n_sections + 1, sizeof *s));
@@ -160,7 +160,7 @@ static void record_section(struct verify *v, const struct section *s)
 static void run_workers(struct verify *v)
 {
     pid_t parent = getpid();
-    struct section s;
+    struct critical_section s;
     int fds[2], start_fds[2];
 
     if (pipe(fds) < 0 || pipe(start_fds) < 0)
@@ -192,22 +192,22 @@ static void run_workers(struct verify *v)
 
 static int compare_entry_time(const void *a, const void *b)
 {
-    const struct section *x = a, *y = b;
+    const struct critical_section *x = a, *y = b;
 
     return (x->enter_ns > y->enter_ns) - (x->enter_ns < y->enter_ns);
 }
 
 /* Takes the sections in the order of their entry. */
-static void tally_section(struct verify *v, const struct section *s)
+static void tally_section(struct verify *v, const struct critical_section *s)
 {
-    struct tally *t = &v->names[s->name];
+    struct name_stats *t = &v->names[s->name];
     int64_t idle_ns = s->enter_ns - t->latest_leave_ns;
 
     v->n_overlaps += idle_ns < 0;
     v->n_misordered += t->n_sections > 0 && s->token <= t->latest_token;
     if (idle_ns >= 0 && s->request_ns < t->latest_leave_ns) {
         t->n_handoffs++;
-        t->n_slow_handoffs += idle_ns > SLOW_HANDOFF_MS * MS;
+        t->n_slow_handoffs += idle_ns > SLOW_HANDOFF_MS * NS_PER_MS;
         t->handoffs_ns += idle_ns;
     }
     t->n_sections++;
@@ -217,7 +217,7 @@ static void tally_section(struct verify *v, const struct section *s)
         t->latest_leave_ns = s->leave_ns;
 }
 
-static int count_starved(const struct verify *v, const struct tally *t)
+static int count_starved(const struct verify *v, const struct name_stats *t)
 {
     size_t most = 0;
     int n_starved = 0;
@@ -229,33 +229,33 @@ static int count_starved(const struct verify *v, const struct tally *t)
     return v->is_fair && most >= STARVED_MIN_GRANTS ? n_starved : 0;
 }
 
-static bool is_slow(const struct tally *t)
+static bool has_slow_handoffs(const struct name_stats *t)
 {
     return t->n_slow_handoffs > 1 &&
            t->n_slow_handoffs * 100 >= t->n_handoffs * SLOW_HANDOFF_PERCENT;
 }
 
-static bool is_unusable(const struct tally *t)
+static bool is_unusable(const struct name_stats *t)
 {
     return t->n_sections == 0 && t->n_failures > 0;
 }
 
-static bool excludes(const struct verify *v)
+static bool has_mutual_exclusion(const struct verify *v)
 {
     return v->n_overlaps == 0 && v->n_misordered == 0 && v->n_sections > 0;
 }
 
 static bool has_passed(const struct verify *v)
 {
-    for (const struct tally *t = v->names; t < v->names + v->n_names; t++)
-        if (count_starved(v, t) > 0 || is_slow(t) || is_unusable(t))
+    for (const struct name_stats *t = v->names; t < v->names + v->n_names; t++)
+        if (count_starved(v, t) > 0 || has_slow_handoffs(t) || is_unusable(t))
             return false;
-    return excludes(v);
+    return has_mutual_exclusion(v);
 }
 
 /* ---- Output ---- */
 
-static int64_t mean_handoff_us(const struct tally *t)
+static int64_t mean_handoff_us(const struct name_stats *t)
 {
     return t->n_handoffs > 0 ? t->handoffs_ns / (int64_t)t->n_handoffs / 1000 : 0;
 }
@@ -267,7 +267,7 @@ static void print_timeline(const struct verify *v)
     int64_t span_ns = v->sections[n - 1].leave_ns - start_ns + 1;
 
     (void)printf(_("first %zu critical sections, %.1f ms:\n"), n, (double)span_ns / 1e6);
-    for (const struct section *s = v->sections; s < v->sections + n; s++) {
+    for (const struct critical_section *s = v->sections; s < v->sections + n; s++) {
         int64_t from = (s->enter_ns - start_ns) * TIMELINE_WIDTH / span_ns;
         int64_t to = (s->leave_ns - start_ns) * TIMELINE_WIDTH / span_ns;
 
@@ -284,20 +284,20 @@ static void print_json(const struct verify *v)
 
     for (int i = 0; i < v->n_workers; i++)
         (void)json_array_append_new(counts, json_integer(v->per_worker[i]));
-    for (const struct tally *t = v->names; t < v->names + v->n_names; t++)
+    for (const struct name_stats *t = v->names; t < v->names + v->n_names; t++)
         (void)json_array_append_new(
             names, json_pack("{s:s,s:I,s:I,s:i,s:I,s:b}", "name", t->name, "sections",
                              (json_int_t)t->n_sections, "failures", (json_int_t)t->n_failures,
                              "starved", count_starved(v, t), "handoff_us",
-                             (json_int_t)mean_handoff_us(t), "slow", is_slow(t)));
+                             (json_int_t)mean_handoff_us(t), "slow", has_slow_handoffs(t)));
     json_print(json_pack("{s:b,s:b,s:I,s:I,s:I,s:I,s:o,s:o}", "passed", has_passed(v), "excludes",
-                         excludes(v), "sections", (json_int_t)v->n_sections, "overlaps",
+                         has_mutual_exclusion(v), "sections", (json_int_t)v->n_sections, "overlaps",
                          (json_int_t)v->n_overlaps, "disorders", (json_int_t)v->n_misordered,
                          "failures", (json_int_t)v->n_failures, "per_client", counts, "names",
                          names));
 }
 
-static void print_name(const struct verify *v, const struct tally *t)
+static void print_name(const struct verify *v, const struct name_stats *t)
 {
     (void)printf(_("%s: %zu grants, %.1f ms per handoff\n"), t->name, t->n_sections,
                  (double)mean_handoff_us(t) / 1000);
@@ -305,7 +305,7 @@ static void print_name(const struct verify *v, const struct tally *t)
         (void)printf(
             _("  FAILED: clients starve: %d got less than a quarter of the grants of another\n"),
             count_starved(v, t));
-    if (is_slow(t))
+    if (has_slow_handoffs(t))
         (void)printf(_("  FAILED: slow handoffs: %zu of %zu took more than %d ms\n"),
                      t->n_slow_handoffs, t->n_handoffs, SLOW_HANDOFF_MS);
     if (is_unusable(t))
@@ -328,7 +328,7 @@ static void print_text(const struct verify *v)
                  v->n_overlaps, v->n_misordered, v->n_failures);
     if (has_passed(v))
         (void)puts(_("result: mutual exclusion held"));
-    else if (excludes(v))
+    else if (has_mutual_exclusion(v))
         (void)puts(_(
             "result: FAILED: no holders overlapped, but clients were not served properly; run pawl doctor"));
     else
@@ -375,8 +375,9 @@ static int check_connection(struct verify *v)
 
 static void choose_names(struct verify *v, const char *name)
 {
-    int64_t turns_ms = MIN_TURNS * v->n_workers * v->hold_ms;
-    int64_t n_in_time = v->seconds * 1000 / (turns_ms > MIN_NAME_MS ? turns_ms : MIN_NAME_MS);
+    int64_t min_grants_ms = MIN_GRANTS_PER_WORKER * v->n_workers * v->hold_ms;
+    int64_t n_in_time =
+        v->seconds * 1000 / (min_grants_ms > MIN_NAME_MS ? min_grants_ms : MIN_NAME_MS);
 
     do {
         size_t size = strlen(name) + strlen(suffixes[v->n_names]) + 1;

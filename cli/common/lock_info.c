@@ -284,7 +284,7 @@ static void set_text(json_t *object, const char *name, const char *value)
 
 void json_set_name(json_t *object, const char *name, size_t name_len)
 {
-    char text[NAME_TEXT];
+    char text[NAME_TEXT_SIZE];
 
     set_text(object, "name", printable(name, name_len, text, sizeof text));
     if (strlen(text) == name_len && memcmp(text, name, name_len) == 0)

@@ -117,14 +117,14 @@ void lock_request_close(struct lock_request *request)
 int64_t lock_request_remaining_ms(const struct lock_request *request)
 {
     int64_t wait_ms = request->args->options.wait_ms;
-    int64_t elapsed_ms = boot_ns() / MS - request->started_ms;
+    int64_t elapsed_ms = boot_ns() / NS_PER_MS - request->started_ms;
 
     if (wait_ms == PAWL_FOREVER)
         return PAWL_FOREVER;
     return elapsed_ms < wait_ms ? wait_ms - elapsed_ms : 0;
 }
 
-static void finish(void *arg, int result, struct pawl_lock *lock)
+static void finish_request(void *arg, int result, struct pawl_lock *lock)
 {
     struct lock_request *request = arg;
 
@@ -164,7 +164,7 @@ static const char *describe_foreign(const struct pawl_lock_info *info)
 static bool may_retry(const struct lock_request *request)
 {
     return request->needs_competitor && !request->canceled &&
-           boot_ns() / MS < request->started_ms + NOT_READY_MAX_MS;
+           boot_ns() / NS_PER_MS < request->started_ms + NOT_READY_MAX_MS;
 }
 
 /* With --owner, other processes have the same owner, so it does not identify this request. */
@@ -183,12 +183,12 @@ static void retry_without_competitor(struct lock_request *request)
 
     if (may_retry(request)) {
         request->state = REQUEST_NOT_READY;
-        request->recheck_ms = boot_ns() / MS + jitter_ms;
+        request->recheck_ms = boot_ns() / NS_PER_MS + jitter_ms;
         return;
     }
     request->busy_reason = _("the store does not grant the lock, but shows no other holder");
     request->is_stuck = true;
-    finish(request, PAWL_EBUSY, NULL);
+    finish_request(request, PAWL_EBUSY, NULL);
 }
 
 static void finish_busy(struct lock_request *request, int result, const struct pawl_lock_info *info)
@@ -203,10 +203,10 @@ static void finish_busy(struct lock_request *request, int result, const struct p
             request->busy_reason = format_text("%s", pawl_error_detail());
         request->is_stuck = true; /* it may be, so a job must not be skipped quietly */
     }
-    finish(request, PAWL_EBUSY, NULL);
+    finish_request(request, PAWL_EBUSY, NULL);
 }
 
-static void on_explained(void *arg, int result, struct pawl_lock_info *info)
+static void on_busy_lock_inspected(void *arg, int result, struct pawl_lock_info *info)
 {
     struct lock_request *request = arg;
     /* PAWL_EPARTIAL is an error inside the script, such as a denied command. It would recur. */
@@ -242,13 +242,14 @@ static bool explain_busy(struct lock_request *request)
     if (!has_detail && !doubts_competitor(request))
         return false;
     request->state = REQUEST_EXPLAINING;
-    return pawl_inspect_async(request->client, request->args->name, on_explained, request) == 0;
+    return pawl_inspect_async(request->client, request->args->name, on_busy_lock_inspected,
+                              request) == 0;
 }
 
-static void on_result(void *arg, int result, struct pawl_lock *lock)
+static void on_acquire_result(void *arg, int result, struct pawl_lock *lock)
 {
     struct lock_request *request = arg;
-    int64_t now_ms = boot_ns() / MS;
+    int64_t now_ms = boot_ns() / NS_PER_MS;
 
     /* After a clock jump or a failover, a new lock has no deadline until it is confirmed. */
     if (lock != NULL && !request->canceled && pawl_lock_check(lock) == PAWL_EUNCONFIRMED) {
@@ -260,7 +261,7 @@ static void on_result(void *arg, int result, struct pawl_lock *lock)
     if (result == PAWL_EBUSY && explain_busy(request))
         return;
     if (!is_transient(result) || !may_retry(request)) {
-        finish(request, result, lock);
+        finish_request(request, result, lock);
         return;
     }
     if (!request->outage_reported)
@@ -291,9 +292,9 @@ static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
         request->inherited_owner = NULL;
         lock_request_start(request);
     } else if (!holds && is_transient(result) && lock_request_remaining_ms(request) != 0) {
-        request->recheck_ms = boot_ns() / MS + RECHECK_INTERVAL_MS;
+        request->recheck_ms = boot_ns() / NS_PER_MS + RECHECK_INTERVAL_MS;
     } else {
-        finish(request, result, NULL);
+        finish_request(request, result, NULL);
     }
 }
 
@@ -304,7 +305,7 @@ void lock_request_start(struct lock_request *request)
     int rc;
 
     if (request->started_ms == 0)
-        request->started_ms = boot_ns() / MS;
+        request->started_ms = boot_ns() / NS_PER_MS;
     options.wait_ms = lock_request_remaining_ms(request);
     if (options.wait_ms == 0)
         options.wait_ms = PAWL_NO_WAIT;
@@ -318,11 +319,11 @@ void lock_request_start(struct lock_request *request)
         rc = pawl_inspect_async(request->client, name, on_owner_checked, request);
     } else {
         request->state = REQUEST_WAITING;
-        rc = pawl_lock_acquire_async(request->client, name, &options, on_result, request,
+        rc = pawl_lock_acquire_async(request->client, name, &options, on_acquire_result, request,
                                      &request->request_id);
     }
     if (rc < 0)
-        finish(request, rc, NULL);
+        finish_request(request, rc, NULL);
 }
 
 void lock_request_cancel(struct lock_request *request)
@@ -331,7 +332,7 @@ void lock_request_cancel(struct lock_request *request)
     if (request->state == REQUEST_WAITING)
         (void)pawl_cancel(request->client, request->request_id);
     else if (request->state != REQUEST_IDLE && request->state != REQUEST_CONFIRMING)
-        finish(request, PAWL_ECANCELED, NULL);
+        finish_request(request, PAWL_ECANCELED, NULL);
 }
 
 static void report_holder(const char *name, const struct pawl_lock_info *info)
@@ -411,7 +412,7 @@ static void report_wait(void *arg, int result, struct pawl_lock_info *info)
 
 int lock_request_poll_timeout(const struct lock_request *request)
 {
-    int64_t now_ms = boot_ns() / MS;
+    int64_t now_ms = boot_ns() / NS_PER_MS;
     int64_t due_ms = request->wait_reported ? INT64_MAX : request->started_ms + REPORT_AFTER_MS;
 
     if (request->recheck_ms != 0 && request->recheck_ms < due_ms)
@@ -423,7 +424,7 @@ int lock_request_poll_timeout(const struct lock_request *request)
 
 void lock_request_tick(struct lock_request *request)
 {
-    int64_t now_ms = boot_ns() / MS;
+    int64_t now_ms = boot_ns() / NS_PER_MS;
 
     if (request->state != REQUEST_IDLE && !request->wait_reported &&
         now_ms >= request->started_ms + REPORT_AFTER_MS) {
@@ -433,13 +434,13 @@ void lock_request_tick(struct lock_request *request)
     if (request->recheck_ms == 0 || now_ms < request->recheck_ms)
         return;
     if (request->state == REQUEST_CONFIRMING) {
-        on_result(request, PAWL_OK, request->unconfirmed);
+        on_acquire_result(request, PAWL_OK, request->unconfirmed);
     } else if (request->state == REQUEST_NOT_READY || lock_request_remaining_ms(request) != 0) {
         lock_request_start(request);
     } else {
         int rc = pawl_client_ready(request->client, 0);
 
-        finish(request, rc < 0 ? rc : PAWL_EINDETERMINATE, NULL);
+        finish_request(request, rc < 0 ? rc : PAWL_EINDETERMINATE, NULL);
     }
 }
 

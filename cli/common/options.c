@@ -171,7 +171,8 @@ static _Noreturn void exit_with_version(void)
     exit_program(EXIT_OK);
 }
 
-static bool parse(int argc, char **argv, const char *shorts, const struct option_spec *own)
+static bool parse_command_line(int argc, char **argv, const char *shorts,
+                               const struct option_spec *own)
 {
     struct option_spec specs[MAX_OPTIONS + 1] = { 0 };
     struct option longs[MAX_OPTIONS + 1] = { 0 };
@@ -227,7 +228,7 @@ static bool is_address(const char *word)
 
 void options_parse(int argc, char **argv, const struct option_spec *own)
 {
-    (void)parse(argc, argv, ":" COMMON_LETTERS, own);
+    (void)parse_command_line(argc, argv, ":" COMMON_LETTERS, own);
     /* "pawl doctor URL" would check the configured store instead, and print the URL's password as
      * part of a lock name. */
     for (int i = optind; i < argc; i++)
@@ -239,7 +240,7 @@ void options_parse(int argc, char **argv, const struct option_spec *own)
 bool options_parse_leading(int argc, char **argv, const char *letters,
                            const struct option_spec *own)
 {
-    return parse(argc, argv, format_text("+:" COMMON_LETTERS "%s", letters), own);
+    return parse_command_line(argc, argv, format_text("+:" COMMON_LETTERS "%s", letters), own);
 }
 
 static const struct option_spec *find_setting(const char *name)

@@ -15,25 +15,25 @@
 #include "support/duration.h"
 
 /* The results form a list so that leak checkers see them as reachable. */
-static struct result {
-    struct result *next;
+static struct formatted_text {
+    struct formatted_text *next;
     char text[];
-} * results;
+} * all_texts;
 
 char *format_text_va(const char *fmt, va_list ap)
 {
-    struct result *result;
+    struct formatted_text *entry;
     va_list copy;
     size_t size;
 
     va_copy(copy, ap);
     size = (size_t)vsnprintf(NULL, 0, fmt, copy) + 1;
     va_end(copy);
-    result = check_allocation(calloc(1, sizeof *result + size));
-    (void)vsnprintf(result->text, size, fmt, ap);
-    result->next = results;
-    results = result;
-    return result->text;
+    entry = check_allocation(calloc(1, sizeof *entry + size));
+    (void)vsnprintf(entry->text, size, fmt, ap);
+    entry->next = all_texts;
+    all_texts = entry;
+    return entry->text;
 }
 
 char *format_text(const char *fmt, ...)
@@ -67,7 +67,7 @@ const char *format_time(int64_t ms)
 
 const char *format_name(const char *name, size_t len)
 {
-    char text[NAME_TEXT];
+    char text[NAME_TEXT_SIZE];
 
     return format_text("%s", printable(name, len, text, sizeof text));
 }

@@ -39,7 +39,7 @@ void i18n_init(void)
     chinese = strncmp(list != NULL && *list != '\0' ? list : value, "zh", 2) == 0;
 }
 
-static int compare(const void *key, const void *pair)
+static int compare_english(const void *key, const void *pair)
 {
     return strcmp(key, ((const struct text_pair *)pair)->english);
 }
@@ -50,6 +50,6 @@ const char *i18n_translate(const char *text)
 
     if (!chinese)
         return text;
-    found = bsearch(text, text_zh, text_n_zh, sizeof text_zh[0], compare);
+    found = bsearch(text, text_zh, text_n_zh, sizeof text_zh[0], compare_english);
     return found == NULL ? text : found->chinese;
 }

@@ -21,7 +21,7 @@
 #include "support/config.h"
 #include "sys/signals.h"
 
-#define MESSAGE_TEXT 2048
+#define MESSAGE_TEXT_SIZE 2048
 
 static const char *program_name = "pawl";
 static const char *command_name;
@@ -164,8 +164,8 @@ void message_flush_deferred(void)
 /* The library's threads log through this function, so it uses no shared buffers. */
 __attribute__((format(printf, 1, 0))) static void print_formatted(const char *fmt, va_list ap)
 {
-    char raw[MESSAGE_TEXT], text[MESSAGE_TEXT];
-    char line[MESSAGE_TEXT * 2 + 32]; /* JSON escaping can double the length */
+    char raw[MESSAGE_TEXT_SIZE], text[MESSAGE_TEXT_SIZE];
+    char line[MESSAGE_TEXT_SIZE * 2 + 32]; /* JSON escaping can double the length */
 
     (void)vsnprintf(raw, sizeof raw, fmt, ap);
     (void)printable_message(raw, text, sizeof text);

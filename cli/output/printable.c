@@ -47,6 +47,7 @@ static const char *make_printable(const void *bytes, size_t n, bool escape_backs
         unsigned point;
         size_t used = utf8_next(s, n, &point), piece_len;
         char piece[16] = "";
+        bool fits_with_ellipsis, fits_as_last_piece;
 
         if (point == '\n' || point == '\t' || (point == '\\' && escape_backslash))
             (void)stpcpy(piece, point == '\n' ? "\\n" : point == '\t' ? "\\t" : "\\\\");
@@ -56,7 +57,9 @@ static const char *make_printable(const void *bytes, size_t n, bool escape_backs
             for (size_t i = 0; i < used; i++)
                 (void)snprintf(piece + 4 * i, sizeof piece - 4 * i, "\\x%02x", s[i]);
         piece_len = strlen(piece);
-        if (at + piece_len + 4 > len && !(n == used && at + piece_len + 1 <= len)) {
+        fits_with_ellipsis = at + piece_len + sizeof "..." <= len;
+        fits_as_last_piece = n == used && at + piece_len + 1 <= len;
+        if (!fits_with_ellipsis && !fits_as_last_piece) {
             (void)snprintf(buf + at, len - at, "...");
             return buf;
         }

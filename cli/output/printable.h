@@ -7,7 +7,7 @@
 
 /* Escapes control characters, invalid UTF-8 and backslashes. Truncates with "..." if @len is too
  * small. Returns @buf. NAME_TEXT bytes are enough for any lock name. */
-#define NAME_TEXT (512 * 4 + 1)
+#define NAME_TEXT_SIZE (512 * 4 + 1)
 const char *printable(const void *bytes, size_t n, char *buf, size_t len);
 /* Like printable(), but keeps backslashes so that names are not escaped twice. */
 const char *printable_message(const char *text, char *buf, size_t len);

@@ -139,7 +139,7 @@ static char *deadline_setting(int64_t left_ms)
         return format_text("PAWL_DEADLINE=");
     (void)clock_gettime(CLOCK_REALTIME, &now);
     return format_text("PAWL_DEADLINE=%lld",
-                       (long long)now.tv_sec + (now.tv_nsec / MS + left_ms) / 1000);
+                       (long long)now.tv_sec + (now.tv_nsec / NS_PER_MS + left_ms) / 1000);
 }
 
 /* The caller frees only the array. */

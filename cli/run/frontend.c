@@ -76,7 +76,7 @@ static void notify_supervisor(struct frontend *f, enum run_message_type type, in
 }
 
 /* Also reaps orphans, which arrive if pawl is PID 1 or the supervisor has died. */
-static void reap(struct frontend *f)
+static void reap_children(struct frontend *f)
 {
     pid_t pid;
 
@@ -116,7 +116,7 @@ static void read_signals(struct frontend *f)
         int sig = (int)si.ssi_signo;
 
         if (sig == SIGCHLD)
-            reap(f);
+            reap_children(f);
         else
             notify_supervisor(f, RUN_SIGNAL, sig, f->job_in_group && was_sent_to_group(&si));
     }
@@ -198,7 +198,7 @@ static int on_supervisor_killed(struct frontend *f)
     print_error(_("the supervisor process was killed; stopping the job"));
     kill_job(getpid(), f->start_ticks);
     atomic_store(&f->run->shared->exit_signal, SIGKILL);
-    reap(f);
+    reap_children(f);
     return exit_code_mapped(EXIT_LOST);
 }
 

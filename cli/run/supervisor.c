@@ -25,8 +25,8 @@
 #include "sys/process.h"
 #include "sys/signals.h"
 
-#define KILL_WARNING_NS (2000 * MS)
-#define LEFTOVER_DRAIN_NS (1000 * MS)
+#define KILL_WARNING_NS (2000 * NS_PER_MS)
+#define LEFTOVER_DRAIN_NS (1000 * NS_PER_MS)
 
 enum supervisor_state {
     SUPERVISOR_ACQUIRING,
@@ -50,8 +50,8 @@ struct supervisor {
     enum supervisor_state state;
     struct lock_request request;
     struct pawl_lock *lock;
-    int64_t valid_ns; /* the lock is known to be held until this time */
-    int64_t lease_ns; /* longest remaining validity seen: the effective lease */
+    int64_t valid_until_ns; /* the lock is known to be held until this time */
+    int64_t lease_ns;       /* longest remaining validity seen: the effective lease */
     bool renewal_overdue;
     const char *renewal_error; /* NULL if the cause is unknown */
     bool release_confirmed;
@@ -102,7 +102,7 @@ static void release_lock(struct supervisor *s)
 /* The library also caps the grace period at a third of the lease. */
 static int64_t grace_ns(const struct supervisor *s, int64_t lease_ns)
 {
-    int64_t grace = s->run->lock.options.grace_ms * MS;
+    int64_t grace = s->run->lock.options.grace_ms * NS_PER_MS;
 
     return grace < lease_ns / 3 ? grace : lease_ns / 3;
 }
@@ -110,7 +110,7 @@ static int64_t grace_ns(const struct supervisor *s, int64_t lease_ns)
 /* Time reserved at the end of the lease for SIGKILL to take effect. */
 static int64_t kill_margin_ns(int64_t lease_ns)
 {
-    return lease_ns / 10 < 500 * MS ? lease_ns / 10 : 500 * MS;
+    return lease_ns / 10 < 500 * NS_PER_MS ? lease_ns / 10 : 500 * NS_PER_MS;
 }
 
 static int64_t shutdown_time_ns(const struct supervisor *s, int64_t lease_ns)
@@ -132,24 +132,24 @@ static bool has_processes(const struct supervisor *s)
 
 /* Publishes the time at which the frontend kills the job if this process hangs. The frontend is
  * woken only if that time moves earlier by more than rounding jitter. */
-static void publish_deadline(struct supervisor *s, int64_t kill_by)
+static void publish_deadline(struct supervisor *s, int64_t kill_by_ns)
 {
     struct run_message m = { RUN_DEADLINE, 0, 0 };
-    int64_t before = atomic_exchange(&s->run->shared->kill_by_ns, kill_by);
+    int64_t before = atomic_exchange(&s->run->shared->kill_by_ns, kill_by_ns);
 
-    if (s->socket >= 0 && kill_by != 0 &&
-        (before == 0 || kill_by < before - kill_margin_ns(s->lease_ns) / 4))
+    if (s->socket >= 0 && kill_by_ns != 0 &&
+        (before == 0 || kill_by_ns < before - kill_margin_ns(s->lease_ns) / 4))
         (void)send(s->socket, &m, sizeof m, MSG_NOSIGNAL | MSG_DONTWAIT);
 }
 
 /* SIGKILL is due after the grace period, or earlier if the lease requires it. */
-static int64_t kill_time(const struct supervisor *s, int64_t grace_ns, int64_t now)
+static int64_t kill_time_ns(const struct supervisor *s, int64_t grace_ns, int64_t now_ns)
 {
-    int64_t latest = s->valid_ns - kill_margin_ns(s->lease_ns);
-    int64_t at = now + grace_ns;
+    int64_t latest = s->valid_until_ns - kill_margin_ns(s->lease_ns);
+    int64_t at_ns = now_ns + grace_ns;
 
-    at = at < latest ? at : latest;
-    return at > now ? at : now;
+    at_ns = at_ns < latest ? at_ns : latest;
+    return at_ns > now_ns ? at_ns : now_ns;
 }
 
 /* Returns as tree_signal(). Without /proc, only the direct child can be signaled. */
@@ -164,7 +164,7 @@ static int signal_job(const struct supervisor *s, int sig)
 
 static void stop_job(struct supervisor *s, int code, const char *reason)
 {
-    int64_t now = boot_ns();
+    int64_t now_ns = boot_ns();
     int64_t grace = grace_ns(s, s->lease_ns);
 
     if (s->state == SUPERVISOR_STOPPING)
@@ -178,7 +178,7 @@ static void stop_job(struct supervisor *s, int code, const char *reason)
     s->code = code;
     atomic_store(&s->run->shared->stop_code, code);
     (void)signal_job(s, SIGTERM);
-    s->kill_ns = kill_time(s, grace, now);
+    s->kill_ns = kill_time_ns(s, grace, now_ns);
     print_error(_("stopping the job: %s"), reason);
 }
 
@@ -218,34 +218,36 @@ static int expiry_reason(const struct supervisor *s, int64_t shutdown_ns)
     /* Latency varies, so the final lease may end slightly before the maximum hold. */
     int64_t early = s->run->no_renew ? 0 : kill_margin_ns(s->lease_ns);
 
-    if (left_ms != PAWL_UNLIMITED && left_ms * MS <= shutdown_ns + early)
+    if (left_ms != PAWL_UNLIMITED && left_ms * NS_PER_MS <= shutdown_ns + early)
         return PAWL_EXPIRING;
     return s->run->no_renew ? PAWL_ELOST_EXPIRED : PAWL_ELOST_UNREACHABLE;
 }
 
 /* Stops the job if the lock is lost or about to expire. Returns the time of the next check. */
-static int64_t check_lease(struct supervisor *s, int64_t now)
+static int64_t check_lease(struct supervisor *s, int64_t now_ns)
 {
     int64_t shutdown_ns = shutdown_time_ns(s, s->lease_ns);
     /* A renewal is due after a third of the lease and is overdue after half of it. */
-    int64_t overdue_ns = s->valid_ns - s->lease_ns / 2;
+    int64_t overdue_ns = s->valid_until_ns - s->lease_ns / 2;
     int result = pawl_lock_check(s->lock);
     bool lost = result == PAWL_EXPIRING || pawl_is_lost(result);
     int64_t next_ns, warn_in_ms;
 
-    if (lost || now >= s->valid_ns - shutdown_ns) {
+    if (lost || now_ns >= s->valid_until_ns - shutdown_ns) {
         stop_after_loss(s, lost ? result : expiry_reason(s, shutdown_ns));
         return s->kill_ns;
     }
     /* Query the store once, so that a loss message can name the cause. */
-    if (now >= overdue_ns && !s->renewal_overdue) {
+    if (now_ns >= overdue_ns && !s->renewal_overdue) {
         s->renewal_error = NULL;
         (void)pawl_inspect_async(s->request.client, s->run->lock.name, on_renewal_diagnosed, s);
     }
-    s->renewal_overdue = now >= overdue_ns;
-    next_ns = s->renewal_overdue ? s->valid_ns - shutdown_ns : overdue_ns;
+    s->renewal_overdue = now_ns >= overdue_ns;
+    next_ns = s->renewal_overdue ? s->valid_until_ns - shutdown_ns : overdue_ns;
     warn_in_ms = warn_before_max_hold(&s->request, s->lock);
-    return warn_in_ms >= 0 && now + warn_in_ms * MS < next_ns ? now + warn_in_ms * MS : next_ns;
+    return warn_in_ms >= 0 && now_ns + warn_in_ms * NS_PER_MS < next_ns
+               ? now_ns + warn_in_ms * NS_PER_MS
+               : next_ns;
 }
 
 static void stop_leftovers(struct supervisor *s)
@@ -253,7 +255,7 @@ static void stop_leftovers(struct supervisor *s)
     int n = tree_signal(getpid(), 0, SIGTERM);
 
     s->term_ns = 0;
-    s->kill_ns = kill_time(s, s->run->lock.options.grace_ms * MS, boot_ns());
+    s->kill_ns = kill_time_ns(s, s->run->lock.options.grace_ms * NS_PER_MS, boot_ns());
     /* Ignores --quiet: the exit code does not show that a part of the job was stopped. */
     if (n > 0)
         print_error(
@@ -264,9 +266,9 @@ static void stop_leftovers(struct supervisor *s)
 
 static void check_deadlines(struct supervisor *s)
 {
-    int64_t now = boot_ns();
+    int64_t now_ns = boot_ns();
     int64_t left = s->lock == NULL ? 0 : pawl_lock_remaining_ms(s->lock);
-    int64_t at = 0;
+    int64_t at_ns = 0;
 
     if (!has_processes(s)) {
         publish_deadline(s, 0);
@@ -274,29 +276,29 @@ static void check_deadlines(struct supervisor *s)
         return;
     }
     if (left > 0)
-        s->valid_ns = now + left * MS;
-    if (left * MS > s->lease_ns)
-        s->lease_ns = left * MS;
+        s->valid_until_ns = now_ns + left * NS_PER_MS;
+    if (left * NS_PER_MS > s->lease_ns)
+        s->lease_ns = left * NS_PER_MS;
     if (needs_lease(s))
-        at = check_lease(s, now);
+        at_ns = check_lease(s, now_ns);
     else
-        at = s->term_ns != 0 ? s->term_ns : s->kill_ns;
-    if (s->term_ns != 0 && now >= s->term_ns) {
+        at_ns = s->term_ns != 0 ? s->term_ns : s->kill_ns;
+    if (s->term_ns != 0 && now_ns >= s->term_ns) {
         stop_leftovers(s);
-        at = s->kill_ns;
+        at_ns = s->kill_ns;
     }
     /* Repeat SIGKILL until every process has exited. */
-    if (s->state != SUPERVISOR_RUNNING && s->kill_ns != 0 && now >= s->kill_ns) {
+    if (s->state != SUPERVISOR_RUNNING && s->kill_ns != 0 && now_ns >= s->kill_ns) {
         kill_job(s);
-        at = now + 20 * MS;
+        at_ns = now_ns + 20 * NS_PER_MS;
     }
-    publish_deadline(s, s->valid_ns - kill_margin_ns(s->lease_ns) / 2);
-    set_timer(s->timer, at);
+    publish_deadline(s, s->valid_until_ns - kill_margin_ns(s->lease_ns) / 2);
+    set_timer(s->timer, at_ns);
 }
 
 static void handle_leftovers(struct supervisor *s)
 {
-    int64_t now = boot_ns();
+    int64_t now_ns = boot_ns();
     int64_t left;
 
     if (s->run->leftover == LEFTOVER_LEAVE) {
@@ -308,10 +310,10 @@ static void handle_leftovers(struct supervisor *s)
         print_notice(_("the job has exited; holding the lock until its background processes exit"));
         return;
     }
-    s->kill_ns = kill_time(s, s->run->lock.options.grace_ms * MS, now);
+    s->kill_ns = kill_time_ns(s, s->run->lock.options.grace_ms * NS_PER_MS, now_ns);
     /* Bash does not wait for filters such as >(gzip >FILE). Give them time to finish writing. */
-    left = (s->kill_ns - now) / 2;
-    s->term_ns = now + (left < LEFTOVER_DRAIN_NS ? left : LEFTOVER_DRAIN_NS);
+    left = (s->kill_ns - now_ns) / 2;
+    s->term_ns = now_ns + (left < LEFTOVER_DRAIN_NS ? left : LEFTOVER_DRAIN_NS);
     if (s->exit_signal != 0)
         stop_leftovers(s);
 }
@@ -322,22 +324,22 @@ static int64_t time_left_ms(const struct supervisor *s)
     int64_t left = pawl_lock_max_hold_remaining_ms(s->lock);
     int64_t lease = s->run->lock.options.lease_ms;
 
-    lease -= shutdown_time_ns(s, lease * MS) / MS;
+    lease -= shutdown_time_ns(s, lease * NS_PER_MS) / NS_PER_MS;
     return s->run->no_renew && (left == PAWL_UNLIMITED || lease < left) ? lease : left;
 }
 
 static void start_job(struct supervisor *s)
 {
-    int64_t now = boot_ns(); /* read first, so that a delay can only shorten the deadline */
-    int64_t left_ns = pawl_lock_remaining_ms(s->lock) * MS;
-    int64_t kill_by_ns = now + left_ns - kill_margin_ns(left_ns) / 2;
+    int64_t now_ns = boot_ns(); /* read first, so that a delay can only shorten the deadline */
+    int64_t left_ns = pawl_lock_remaining_ms(s->lock) * NS_PER_MS;
+    int64_t kill_by_ns = now_ns + left_ns - kill_margin_ns(left_ns) / 2;
     pid_t group = !s->run->has_terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
     pid_t job;
 
     /* This process could hang at any point after the fork, and the frontend must then kill the job.
      * So publish the deadline before the fork. */
     if (left_ns > 0) {
-        s->valid_ns = now + left_ns;
+        s->valid_until_ns = now_ns + left_ns;
         publish_deadline(s, kill_by_ns);
     }
     /* With a terminal, the job joins the frontend's process group so that job control works.
@@ -461,7 +463,7 @@ static void on_job_exit(struct supervisor *s, int status)
 }
 
 /* Reaps the job and its orphans. Releases the lock when no child remains. */
-static void reap(struct supervisor *s)
+static void reap_children(struct supervisor *s)
 {
     int status;
     pid_t pid;
@@ -530,7 +532,7 @@ static void read_signals(struct supervisor *s)
         bool duplicate = si.ssi_code == SI_KERNEL && getpgrp() == s->frontend_group;
 
         if (si.ssi_signo == SIGCHLD)
-            reap(s);
+            reap_children(s);
         else if (!duplicate)
             handle_signal(s, (int)si.ssi_signo, false);
     }
@@ -597,7 +599,7 @@ static void poll_once(struct supervisor *s)
     lock_request_tick(&s->request);
     if (s->state != SUPERVISOR_DONE)
         (void)pawl_client_dispatch(s->request.client, 0);
-    reap(s);
+    reap_children(s);
 }
 
 static int supervisor_init(struct supervisor *s)

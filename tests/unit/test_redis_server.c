@@ -163,7 +163,7 @@ static void only_crossslot_restricts_batches(void **state)
     for (size_t i = 0; i < N_OF(errors); i++) {
         relay_inject_reply(relay, ID1, errors[i], 1);
         assert_int_equal(run(PAWLI_OP_ACQUIRE, ID1), PAWL_ESERVER);
-        assert_int_equal(pawli_node_one_slot(fx.node), i == 1);
+        assert_int_equal(pawli_node_enforces_slots(fx.node), i == 1);
     }
     relay_free(relay);
 }

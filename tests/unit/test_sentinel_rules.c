@@ -100,7 +100,7 @@ static struct outcome play(struct pawli_election *election, const struct round *
         return (struct outcome){ 0, NONE, 0 };
     (void)pawli_election_follow_address(election, address);
     if (round->server != NULL)
-        (void)pawli_election_offer_successor(election, round->server, now);
+        (void)pawli_election_offer_promoted_replica(election, round->server, now);
     if (pawli_election_follow_process(election, now) == PAWLI_NO_PROCESS)
         return (struct outcome){ election->primary.port, NONE, 0 };
     if (round->clients != NULL)

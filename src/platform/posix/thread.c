@@ -13,7 +13,7 @@ static const int faults[] = { SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGSYS }
 /* OpenSSL and user callbacks need this much stack, even if the process default is smaller. */
 #define STACK_MIN ((size_t)256 * 1024)
 
-static int create(pthread_t *ret_thread, void *(*run)(void *arg), void *arg)
+static int create_thread(pthread_t *ret_thread, void *(*run)(void *arg), void *arg)
 {
     pthread_attr_t attr;
     size_t stack = 0;
@@ -39,7 +39,7 @@ int pawli_thread_start(void *(*run)(void *arg), void *arg, struct pawli_thread *
     for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
         sigdelset(&blocked, faults[i]);
     pthread_sigmask(SIG_SETMASK, &blocked, &before);
-    err = create(&ret_thread->id, run, arg);
+    err = create_thread(&ret_thread->id, run, arg);
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     errno = err;
     return err == 0 ? 0 : PAWL_ESYSTEM;

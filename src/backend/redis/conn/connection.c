@@ -331,7 +331,7 @@ static const struct pawli_handshake_step *handshake_step(struct pawli_conn *conn
         index--;
     }
     for (size_t i = 0; i < conn->n_steps; index -= conn->steps[i++].repeats + 1) {
-        conn->run = index;
+        conn->repetition = index;
         if (index <= conn->steps[i].repeats)
             return &conn->steps[i];
     }
@@ -362,7 +362,7 @@ static int write_socket(struct pawli_conn *conn)
 static bool awaits_earlier_replies(const struct pawli_conn *conn,
                                    const struct pawli_handshake_step *step)
 {
-    return step->is_needed != NULL && conn->run == 0;
+    return step->is_needed != NULL && conn->repetition == 0;
 }
 
 /* Sends the steps from conn->step on. */
@@ -516,14 +516,14 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
 static int start_handshake(struct pawli_conn *conn)
 {
     /* A lone PING tells a proxy that rejects the handshake from one whose server is down. */
-    bool pings = conn->ready_ns == 0 && conn->n_silent_closes >= SILENT_CLOSES_BEFORE_PING;
+    bool sends_ping = conn->ready_ns == 0 && conn->n_silent_closes >= SILENT_CLOSES_BEFORE_PING;
     int rc;
 
     conn->state = PAWLI_CONN_HANDSHAKE;
     conn->step = 0;
     conn->n_written = 0;
     conn->received_data = false;
-    conn->proxy_test = pings ? PAWLI_PING_SENT : PAWLI_PING_NONE;
+    conn->proxy_test = sends_ping ? PAWLI_PING_SENT : PAWLI_PING_NONE;
     conn->handshake_sent_ns = pawli_boot_ns();
     pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->dialer.step_deadline_ns);
     pawli_dialer_progress(&conn->dialer, "connected, but no reply yet", tls_hint(conn));
@@ -532,9 +532,9 @@ static int start_handshake(struct pawli_conn *conn)
     pawli_credentials_refresh(conn->config->credentials);
     pawli_replies_destroy(&conn->replies);
     if (pawli_replies_init(&conn->replies) < 0 ||
-        (pings && pawli_command_append(&conn->out, 1, (const char *[]){ "PING" }) < 0))
+        (sends_ping && pawli_command_append(&conn->out, 1, (const char *[]){ "PING" }) < 0))
         return pawli_conn_error(conn, PAWL_ENOMEM, "no memory for the handshake");
-    rc = pings ? write_socket(conn) : send_handshake(conn);
+    rc = sends_ping ? write_socket(conn) : send_handshake(conn);
     if (rc != PAWL_ECONNECT)
         return rc;
     /* A server at maxclients sends an error and closes without reading. Prefer that error. */
@@ -558,7 +558,7 @@ static void on_dialed(struct pawli_dialer *dialer, int code)
 /* ---- Deadlines and lifetime ---- */
 
 /* The deadline moves later with every reply, so the timer follows it only when it fires. */
-static void arm_deadline(struct pawli_conn *conn)
+static void schedule_reply_timeout(struct pawli_conn *conn)
 {
     if (conn->reply_deadline_ns != PAWLI_NEVER)
         pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->reply_deadline_ns);
@@ -570,7 +570,7 @@ void pawli_conn_expect_reply(struct pawli_conn *conn, int64_t sent_ns)
 
     conn->reply_deadline_ns = sent_ns == PAWLI_NEVER ? PAWLI_NEVER : sent_ns + timeout_ns;
     if (!pawli_timer_is_set(&conn->timer) || conn->reply_deadline_ns < conn->timer.at_ns)
-        arm_deadline(conn);
+        schedule_reply_timeout(conn);
 }
 
 static void on_timer(struct pawli_timer *timer)
@@ -583,7 +583,7 @@ static void on_timer(struct pawli_timer *timer)
         fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT,
                                            "connected, but " PAWLI_NO_REPLY "%s", tls_hint(conn)));
     else if (conn->reply_deadline_ns > pawli_boot_ns())
-        arm_deadline(conn);
+        schedule_reply_timeout(conn);
     else
         fail_socket(conn, pawli_conn_error(conn, PAWL_ECONNECT, PAWLI_NO_REPLY));
 }

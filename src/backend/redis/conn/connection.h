@@ -118,7 +118,7 @@ struct pawli_conn {
     int64_t unusable_ns; /* since when it is not ready, or its server has not replied; or 0 */
     bool attempt_failed; /* since then */
     size_t step;         /* the handshake step whose reply is next */
-    size_t run;          /* of the step that is being encoded or checked, from 0 */
+    size_t repetition;   /* of the step that is being encoded or checked, from 0 */
     bool write_blocked;
     bool received_data;
     unsigned n_silent_closes; /* handshakes in a row that the peer closed without a reply */

@@ -6,13 +6,13 @@
 
 #include <pawl.h>
 
-struct row {
+struct known_error {
     const char *prefix;
     int result;
     enum pawli_redis_error_kind kind;
 };
 
-static const struct row rows[] = {
+static const struct known_error known_errors[] = {
     { "NOSCRIPT", PAWL_ESERVER, PAWLI_ERROR_NOSCRIPT },
     { "BUSY ", PAWL_ENOTREADY, PAWLI_ERROR_BUSY },
     { "LOADING", PAWL_ENOTREADY, PAWLI_ERROR_BUSY },
@@ -63,14 +63,14 @@ static const char *skip_script_location(const char *text)
     return text + len + (text[len] == '-');
 }
 
-static struct row classify(const char *text)
+static struct known_error classify(const char *text)
 {
-    struct row unlisted = { "", PAWL_ESERVER, PAWLI_ERROR_OTHER };
+    struct known_error unlisted = { "", PAWL_ESERVER, PAWLI_ERROR_OTHER };
 
     text = skip_script_location(text);
-    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++)
-        if (starts_with(text, rows[i].prefix))
-            return rows[i];
+    for (size_t i = 0; i < sizeof known_errors / sizeof known_errors[0]; i++)
+        if (starts_with(text, known_errors[i].prefix))
+            return known_errors[i];
     /* A command is renamed or barred from scripts. The rest of the text varies by version. */
     if (strstr(text, " command called from ") != NULL ||
         strstr(text, "not allowed from script") != NULL)
@@ -88,7 +88,7 @@ int pawli_redis_caught_error(const char *text)
 
 /* 7.0 and later: "... script: <sha>, on @user_script:12."; before: "Error running script (call to
  * f_<sha>): @user_script:12: ...". Errors of EVAL itself have neither form. */
-static bool raised_inside(const char *text)
+static bool was_raised_in_script(const char *text)
 {
     return strstr(text, " script: ") != NULL || strstr(text, "@user_script") != NULL ||
            starts_with(text, "ERR Error running script") ||
@@ -106,7 +106,7 @@ static bool is_proxy_failure(const char *text)
 
 int pawli_redis_error(const char *text)
 {
-    if (raised_inside(text))
+    if (was_raised_in_script(text))
         return PAWL_EPARTIAL;
     if (is_proxy_failure(text))
         return PAWL_EINDETERMINATE;

@@ -147,7 +147,7 @@ static void send_batch(struct pawli_pipeline *pipeline, struct pawli_list *queue
  * reply when lower priorities have filled the window. */
 static void send_queued(struct pawli_pipeline *pipeline, bool with_batches)
 {
-    for (size_t priority = 0; priority < PAWLI_PRIORITIES && !pipeline->held; priority++) {
+    for (size_t priority = 0; priority < PAWLI_PRIORITIES && !pipeline->paused; priority++) {
         size_t limit = pipeline->window + (PAWLI_PRIORITY_OTHER - priority) * pipeline->window / 3;
         struct pawli_list *queue = &pipeline->queued[priority];
         size_t batch_max = pipeline->conn.is_direct ? BATCH_MAX : 1;
@@ -213,9 +213,9 @@ void pawli_pipeline_flush(struct pawli_pipeline *pipeline)
     pawli_conn_flush(&pipeline->conn);
 }
 
-void pawli_pipeline_hold(struct pawli_pipeline *pipeline, bool held)
+void pawli_pipeline_set_paused(struct pawli_pipeline *pipeline, bool paused)
 {
-    pipeline->held = held;
+    pipeline->paused = paused;
     send_queued(pipeline, false);
 }
 
@@ -263,14 +263,14 @@ static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
     const struct pawli_conn_config *config = pipeline->conn.config;
     int64_t rtt_ns = pawli_boot_ns() - sent_ns;
     int64_t timeout_ns = config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
-    size_t window = pipeline->window;
+    size_t growth_limit = rtt_ns < timeout_ns / 8 ? WINDOW_MAX : safe_window(pipeline);
+    bool is_full = pipeline->n_in_flight >= pipeline->window;
 
     pipeline->round_trip_ns = rtt_ns;
     pipeline->is_near |= rtt_ns < NEAR_RTT_NS;
     if (rtt_ns > timeout_ns / 4)
         pipeline->window = safe_window(pipeline);
-    else if (window < (rtt_ns < timeout_ns / 8 ? WINDOW_MAX : safe_window(pipeline)) &&
-             pipeline->n_in_flight >= window)
+    else if (is_full && pipeline->window < growth_limit)
         pipeline->window++;
 }
 

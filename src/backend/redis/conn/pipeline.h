@@ -65,7 +65,7 @@ struct pawli_pipeline {
     struct pawli_timer failure_timer;
     size_t n_in_flight;
     size_t window; /* limit of n_in_flight; 0 while disconnected */
-    bool held;
+    bool paused;
     bool is_near;          /* this connection has had a short round trip */
     int64_t round_trip_ns; /* of the last reply */
 };
@@ -81,7 +81,7 @@ void pawli_pipeline_destroy(struct pawli_pipeline *pipeline);
 void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipeline_call *call,
                            enum pawli_priority priority);
 /* While the pipeline is held, calls stay queued. */
-void pawli_pipeline_hold(struct pawli_pipeline *pipeline, bool held);
+void pawli_pipeline_set_paused(struct pawli_pipeline *pipeline, bool paused);
 /* Writes the commands of this loop turn. While a nearby server is busy, calls that prefer a full
  * batch can stay queued until a later turn. */
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline);

@@ -22,7 +22,7 @@
 
 /* Appends a header line, and space for @len bytes. Returns that space, or NULL if this or an
  * earlier allocation has failed. */
-static char *append(struct pawli_command *cmd, char type, size_t number, size_t len)
+static char *append_header(struct pawli_command *cmd, char type, size_t number, size_t len)
 {
     char *start = cmd->rc < 0 ? NULL : pawli_buf_reserve(cmd->buf, HEADER_MAX + len);
     char *space = start;
@@ -46,12 +46,12 @@ static char *append(struct pawli_command *cmd, char type, size_t number, size_t 
 
 void pawli_command_begin(struct pawli_command *cmd, size_t n_args)
 {
-    (void)append(cmd, '*', n_args, 0);
+    (void)append_header(cmd, '*', n_args, 0);
 }
 
 void pawli_command_arg(struct pawli_command *cmd, const void *data, size_t len)
 {
-    char *to = append(cmd, '$', len, len + 2);
+    char *to = append_header(cmd, '$', len, len + 2);
 
     if (to != NULL)
         (void)mempcpy(mempcpy(to, data, len), "\r\n", 2);
@@ -75,7 +75,7 @@ void pawli_command_fields(struct pawli_command *cmd, const char *const *fields)
 
     for (size_t i = 0; fields[i] != NULL; i++)
         len += strlen(fields[i]) + 1;
-    to = append(cmd, '$', len, len + 2);
+    to = append_header(cmd, '$', len, len + 2);
     if (to == NULL)
         return;
     for (size_t i = 0; fields[i] != NULL; i++)

@@ -12,27 +12,27 @@ int64_t pawli_server_clock_observe(struct pawli_server_clock *clock, int64_t ser
 {
     const int64_t jump_us = PAWLI_JUMP_MS * 1000;
     /* The server read its clock after we sent and before we received. */
-    int64_t low = server_us - received_ns / 1000;
-    int64_t high = server_us - sent_ns / 1000;
-    int64_t gap = 0;
+    int64_t low_us = server_us - received_ns / 1000;
+    int64_t high_us = server_us - sent_ns / 1000;
+    int64_t gap_us = 0;
 
     /* Forget a maximum that is over a day ahead: the scripts ignore such a minimum token. */
     if (server_us > clock->latest_us || clock->latest_us - server_us > DAY_US)
         clock->latest_us = server_us;
-    if (clock->known && low > clock->high_us)
-        gap = low - clock->high_us;
-    else if (clock->known && high < clock->low_us)
-        gap = high - clock->low_us;
-    if (!clock->known || gap != 0) {
+    if (clock->known && low_us > clock->high_us)
+        gap_us = low_us - clock->high_us;
+    else if (clock->known && high_us < clock->low_us)
+        gap_us = high_us - clock->low_us;
+    if (!clock->known || gap_us != 0) {
         /* Restart the interval after the first sample, a jump or accumulated drift. */
         clock->known = true;
-        clock->low_us = low;
-        clock->high_us = high;
+        clock->low_us = low_us;
+        clock->high_us = high_us;
     } else {
-        clock->low_us = MAX(low, clock->low_us);
-        clock->high_us = MIN(high, clock->high_us);
+        clock->low_us = MAX(low_us, clock->low_us);
+        clock->high_us = MIN(high_us, clock->high_us);
     }
-    return gap > jump_us || gap < -jump_us ? gap / 1000 : 0;
+    return gap_us > jump_us || gap_us < -jump_us ? gap_us / 1000 : 0;
 }
 
 int64_t pawli_server_clock_us(const struct pawli_server_clock *clock, int64_t at_ns,

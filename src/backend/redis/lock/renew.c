@@ -272,7 +272,7 @@ int pawli_redis_renew(struct pawli_store *base, struct pawli_renewal *renewal)
     struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
     const struct pawli_node *node = pawli_redis_node_of(hold);
     size_t n_max = node->server.is_sharded ? 1 : BATCH_MAX;
-    bool by_slot = pawli_node_one_slot(node);
+    bool by_slot = pawli_node_enforces_slots(node);
     struct pawli_renewal_batch **open =
         &store->batches[by_slot ? hold->key->slot % PAWLI_OPEN_BATCHES : 0];
 

@@ -298,25 +298,25 @@ const char *pawli_barrier_detail(const struct pawli_barrier *barrier)
     return barrier->detail;
 }
 
-static int encode_identify(struct pawli_pipeline_call *call, struct pawli_buf *out)
+static int encode_replid_query(struct pawli_pipeline_call *call, struct pawli_buf *out)
 {
     (void)call;
     return pawli_command_append(out, 2, (const char *[]){ "INFO", "replication" });
 }
 
-static int on_identified(struct pawli_pipeline_call *call, const redisReply *reply)
+static int on_replid_reply(struct pawli_pipeline_call *call, const redisReply *reply)
 {
-    struct pawli_barrier *barrier = PAWLI_CONTAINER(call, struct pawli_barrier, identify);
+    struct pawli_barrier *barrier = PAWLI_CONTAINER(call, struct pawli_barrier, replid_call);
 
     pawli_info_field(reply, "master_replid:", barrier->replid, sizeof barrier->replid);
     return 0;
 }
 
 /* Without a replication ID, the next batch fails and reconnects. */
-static void on_identify_failure(struct pawli_pipeline_call *call, int code)
+static void on_replid_failure(struct pawli_pipeline_call *call, int code)
 {
     (void)code;
-    PAWLI_CONTAINER(call, struct pawli_barrier, identify)->replid[0] = '\0';
+    PAWLI_CONTAINER(call, struct pawli_barrier, replid_call)->replid[0] = '\0';
 }
 
 void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster, int64_t acks)
@@ -330,7 +330,7 @@ void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster, int64_t ac
         return;
     reconnect(&barrier->conn);
     barrier->detail[0] = '\0';
-    pawli_pipeline_resend(&barrier->identify); /* ahead of the queued requests */
+    pawli_pipeline_resend(&barrier->replid_call); /* ahead of the queued requests */
 }
 
 void pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *commands)
@@ -342,10 +342,10 @@ void pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *co
     };
 
     barrier->commands = commands;
-    barrier->identify = (struct pawli_pipeline_call){ .encode = encode_identify,
-                                                      .on_reply = on_identified,
-                                                      .on_failure = on_identify_failure,
-                                                      .pipeline = commands };
+    barrier->replid_call = (struct pawli_pipeline_call){ .encode = encode_replid_query,
+                                                         .on_reply = on_replid_reply,
+                                                         .on_failure = on_replid_failure,
+                                                         .pipeline = commands };
     pawli_list_init(&barrier->batch);
     pawli_list_init(&barrier->next_batch);
     barrier->conn.steps = steps;

@@ -27,7 +27,7 @@ struct pawli_barrier {
 
     struct pawli_conn conn;
     bool cluster;
-    struct pawli_pipeline_call identify; /* reads replid before any write of `commands` */
+    struct pawli_pipeline_call replid_call; /* reads replid before any write of `commands` */
     char replid[PAWLI_REPLID_SIZE];
     enum {
         PAWLI_BARRIER_IDLE,

@@ -207,7 +207,7 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     return pawli_request_encode(req, &times, (req->resent & RESENT_NOSCRIPT) != 0, out);
 }
 
-static void complete(struct pawli_request *req, const char *detail)
+static void complete_request(struct pawli_request *req, const char *detail)
 {
     req->reply.detail = detail[0] != '\0' ? detail : NULL;
     req->done(req);
@@ -221,7 +221,7 @@ static void on_request_failure(struct pawli_pipeline_call *call, int code)
 
     req->reply = (struct pawli_reply){ .code = code };
     if (code == PAWL_ENOTSUP && pawli_node_is_up(node) && find_obstacle(node, req) != NULL) {
-        complete(req, find_obstacle(node, req));
+        complete_request(req, find_obstacle(node, req));
         return;
     }
     if (code == PAWL_ERANGE) {
@@ -229,13 +229,13 @@ static void on_request_failure(struct pawli_pipeline_call *call, int code)
                        "a lease of %lld ms exceeds the store's recovery period; add "
                        "recovery_period=%lldms to the URL, and pawl shortens renewed leases",
                        (long long)chosen_lease_ms(req), (long long)req->recovery->period_ms);
-        complete(req, detail);
+        complete_request(req, detail);
         return;
     }
     if (code != PAWL_EINDETERMINATE && req->op != PAWLI_OP_COMMAND &&
         node->hook.decide(node->hook.arg, node, req, PAWLI_ERROR_UNSENT) == PAWLI_ACTION_REROUTED)
         return;
-    complete(req, pawli_node_detail(node));
+    complete_request(req, pawli_node_detail(node));
 }
 
 static bool resend_once(struct pawli_request *req, unsigned reason)
@@ -295,7 +295,7 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     if (kind != PAWLI_ERROR_NOAUTH)
         action = node->hook.decide(node->hook.arg, node, req, kind);
     if (action != PAWLI_ACTION_REROUTED)
-        complete(req, detail);
+        complete_request(req, detail);
     return action == PAWLI_ACTION_RECONNECT
                ? pawli_conn_error(&node->pipeline.conn, code, "%s", detail)
                : 0;
@@ -309,7 +309,7 @@ static bool overtook_release(const struct pawli_node *node, const struct pawli_r
 }
 
 /* Until the recovery of a cluster node has started, the script itself replies TRYAGAIN. */
-static bool met_recovery(const struct pawli_request *req)
+static bool was_refused_by_recovery(const struct pawli_request *req)
 {
     const char *error = req->reply.server_error;
 
@@ -321,7 +321,7 @@ static bool met_recovery(const struct pawli_request *req)
 /* A proxy that the handshake has not recognized may keep the subscription to itself, or put it on
  * another server. Each handoff would then drop this client's waiters as dead. If the subscriber has
  * only lost its connection, the polling ends when it has subscribed again. */
-static void poll_if_unheard(struct pawli_node *node, const struct pawli_request *req)
+static void poll_if_subscription_is_unseen(struct pawli_node *node, const struct pawli_request *req)
 {
     if (!req->reply.is_unsubscribed || node->subscription != PAWLI_SUBSCRIPTION_ACTIVE ||
         req->sent_ns < node->subscription_ns)
@@ -345,11 +345,11 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
         req->reply.code = rc;
     if (req->server_us > 0)
         observe_time(node, req->server_us, req->sent_ns, false);
-    if (met_recovery(req) && (node->config->is_sentinel || node->config->is_cluster))
+    if (was_refused_by_recovery(req) && (node->config->is_sentinel || node->config->is_cluster))
         pawli_switchover_try(&node->switchover, req->key->slot);
     if (req->reply.server_error != NULL)
         return on_server_error(node, req, detail);
-    poll_if_unheard(node, req);
+    poll_if_subscription_is_unseen(node, req);
     /* After a step of the server's clock, a request can be late only by the old estimate of that
      * clock. This reply has corrected the estimate, so a second try can succeed. */
     if (req->reply.code == PAWL_EDEADLINE && resend_once(req, RESENT_DEADLINE))
@@ -364,7 +364,7 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
     if (pawli_request_needs_acks(req) && !pawli_node_is_confirmed(node))
         pawli_pipeline_fail(&req->call, PAWL_EINDETERMINATE);
     else if (!pawli_barrier_delay(&node->barrier, req))
-        complete(req, detail);
+        complete_request(req, detail);
     return 0;
 }
 
@@ -375,11 +375,11 @@ static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *
 
     if (req->op == PAWLI_OP_COMMAND) {
         req->reply.raw = reply;
-        complete(req, "");
+        complete_request(req, "");
     } else if (!pawli_request_is_plain_release(req)) {
         return on_script_reply(node, req, reply);
     } else if (pawli_plain_release_decode(req, call->first_reply, reply)) {
-        complete(req, "");
+        complete_request(req, "");
     } else {
         /* The hold was not plain, or somebody waits, or a command failed. The script handles all
          * three: it meets an error such as a cluster's redirect again. */
@@ -416,7 +416,7 @@ static void choose_batch(const struct pawli_node *node, struct pawli_request *re
         return;
     call->batch_key = is_release ? RELEASE_BATCH_KEY : req->hold.lease_ms;
     call->batch_name = req->key->name;
-    call->batch_name_len = is_release || pawli_node_one_slot(node) ? req->key->name_len : 0;
+    call->batch_name_len = is_release || pawli_node_enforces_slots(node) ? req->key->name_len : 0;
     call->prefers_full_batch = req->hold.mode != PAWL_MODE_EXCLUSIVE;
 }
 
@@ -512,15 +512,16 @@ static void move_subscriber(struct pawli_node *node)
 {
     const char *run_id = node->server.run_id;
     bool same_server = run_id[0] != '\0' && strcmp(run_id, node->previous_run_id) == 0;
+    bool can_keep_connection = same_server && node->subscription != PAWLI_SUBSCRIPTION_POLLING &&
+                               node->subscriber.conn.state == PAWLI_CONN_READY &&
+                               !pawli_conn_needs_auth(&node->subscriber.conn);
 
     memcpy(node->previous_run_id, run_id, sizeof node->previous_run_id);
     if (node->subscription == PAWLI_SUBSCRIPTION_UNUSED)
         return;
     if (node->server.is_sharded)
         set_subscription(node, PAWLI_SUBSCRIPTION_POLLING);
-    else if (!(same_server && node->subscription != PAWLI_SUBSCRIPTION_POLLING &&
-               node->subscriber.conn.state == PAWLI_CONN_READY &&
-               !pawli_conn_needs_auth(&node->subscriber.conn)))
+    else if (!can_keep_connection)
         pawli_conn_retarget(&node->subscriber.conn, &node->pipeline.conn.dialer.endpoint);
 }
 
@@ -698,7 +699,7 @@ int64_t pawli_node_latency_us(const struct pawli_node *node)
     return latency_us <= NORMAL_LATENCY_US ? 0 : MIN(latency_us, PAWLI_MAX_LATENCY_US);
 }
 
-bool pawli_node_one_slot(const struct pawli_node *node)
+bool pawli_node_enforces_slots(const struct pawli_node *node)
 {
     return node->config->is_cluster || node->saw_crossslot;
 }

@@ -99,7 +99,7 @@ int64_t pawli_node_server_us(const struct pawli_node *node, int64_t at_ns);
 /* Returns the last round trip if it was so slow that the wait queue must allow for it, or 0. */
 int64_t pawli_node_latency_us(const struct pawli_node *node);
 /* Tests whether all keys of a request must be in the same hash slot. */
-bool pawli_node_one_slot(const struct pawli_node *node);
+bool pawli_node_enforces_slots(const struct pawli_node *node);
 /* These explain why the URL parameter cannot work on this node, or return NULL. Static strings. */
 const char *pawli_node_recovery_obstacle(const struct pawli_node *node);
 const char *pawli_node_acks_obstacle(const struct pawli_node *node);

@@ -20,7 +20,7 @@
 #define FAILOVER_VERSION_MIN 6 /* for Sentinel and Cluster */
 #define TIME_MAX_US (INT64_MAX / 2)
 
-static int this_is_a_sentinel(struct pawli_conn *conn)
+static int reject_sentinel(struct pawli_conn *conn)
 {
     return pawli_conn_error(
         conn, PAWL_EADDRESS,
@@ -59,7 +59,7 @@ static int check_role(struct pawli_conn *conn, const redisReply *reply)
     result->has_replicas =
         pawli_reply_has(reply, 2, REDIS_REPLY_ARRAY) && reply->element[2]->elements > 0;
     if (strcmp(role, "sentinel") == 0)
-        return this_is_a_sentinel(conn);
+        return reject_sentinel(conn);
     /* After any other reply, the probe still detects a read-only replica. */
     if (strcmp(role, "slave") != 0 || !pawli_reply_has(reply, 1, REDIS_REPLY_STRING) ||
         !pawli_reply_has(reply, 2, REDIS_REPLY_INTEGER))
@@ -147,7 +147,7 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
         return result->role_error;
     }
     if (strcmp(value, "sentinel") == 0)
-        return this_is_a_sentinel(conn);
+        return reject_sentinel(conn);
     pawli_info_field(reply, "garnet_version:", value, sizeof value);
     if (value[0] != '\0')
         return pawli_conn_error(
@@ -314,8 +314,8 @@ static int check_shard_search(struct pawli_conn *conn, const redisReply *reply)
     struct pawli_preflight *result = conn->steps_arg;
     int rc;
 
-    pawli_shards_record(&result->shards, conn->run, reply);
-    if (conn->run < PAWLI_SHARD_PROBES - 1)
+    pawli_shards_record(&result->shards, conn->repetition, reply);
+    if (conn->repetition < PAWLI_SHARD_PROBES - 1)
         return 0;
     rc = classify_address(conn, result);
     return rc < 0 ? rc : check_time_known(result);

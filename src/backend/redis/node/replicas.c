@@ -35,7 +35,7 @@ struct visit {
 /* ---- Visits ---- */
 
 /* A connection cannot be destroyed from its own callback. */
-static void collect_soon(struct pawli_replica_survey *survey)
+static void schedule_cleanup(struct pawli_replica_survey *survey)
 {
     pawli_loop_timer_set(survey->primary->conn.config->loop, &survey->timer, pawli_boot_ns());
 }
@@ -48,7 +48,7 @@ static void finish_visit(struct pawli_conn *conn, const redisReply *info)
         return;
     visit->is_finished = true;
     visit->survey->on_replica(visit->survey, conn, info);
-    collect_soon(visit->survey);
+    schedule_cleanup(visit->survey);
 }
 
 static int on_info(struct pawli_conn *conn, const redisReply *reply)
@@ -200,7 +200,7 @@ static void finish_listing(struct pawli_pipeline_call *call, int code)
 
     (void)code;
     survey->is_listing = false;
-    collect_soon(survey);
+    schedule_cleanup(survey);
 }
 
 static int on_list(struct pawli_pipeline_call *call, const redisReply *reply)

@@ -47,7 +47,7 @@ void pawli_shard_run_id(const redisReply *reply, char run_id[PAWLI_RUN_ID_SIZE])
 static int encode_probe(struct pawli_conn *conn, size_t probe)
 {
     char key[PAWL_NAME_MAX];
-    const char *argv[] = { "EVAL", pawli_shard_script, "1", key, PAWLI_DECIMAL(conn->run) };
+    const char *argv[] = { "EVAL", pawli_shard_script, "1", key, PAWLI_DECIMAL(conn->repetition) };
 
     (void)pawli_shard_key(conn->config->opts->prefix, probe, key);
     return pawli_command_append(&conn->out, 5, argv);
@@ -59,9 +59,9 @@ int pawli_shards_encode_search(struct pawli_conn *conn)
     char first[PAWL_NAME_MAX], second[PAWL_NAME_MAX];
     const char *argv[] = { "EVAL", pawli_shard_script, "2", first, second };
 
-    if (conn->run < PAWLI_SHARD_PROBES - 1)
-        return encode_probe(conn, conn->run);
-    (void)pawli_shard_key(conn->config->opts->prefix, conn->run, first);
+    if (conn->repetition < PAWLI_SHARD_PROBES - 1)
+        return encode_probe(conn, conn->repetition);
+    (void)pawli_shard_key(conn->config->opts->prefix, conn->repetition, first);
     (void)pawli_shard_key(conn->config->opts->prefix, 0, second);
     return pawli_command_append(&conn->out, 5, argv);
 }
@@ -94,7 +94,7 @@ static size_t repeated_server(const struct pawli_shards *shards, const struct pa
     static const unsigned char order[PAWLI_SHARD_PROBES] = { 0, 0, 1, 0, 1, 1, 1, 0,
                                                              0, 0, 0, 1, 1, 0, 1, 1 };
 
-    return shards->n_servers > 1 ? order[conn->run] : 0;
+    return shards->n_servers > 1 ? order[conn->repetition] : 0;
 }
 
 int pawli_shards_encode_repeat(const struct pawli_shards *shards, struct pawli_conn *conn)

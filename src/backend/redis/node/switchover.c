@@ -41,7 +41,7 @@ static void send_script(struct pawli_switchover *switchover)
     pawli_pipeline_submit(switchover->survey.primary, &switchover->call, PAWLI_PRIORITY_EXTEND);
 }
 
-static void stop(struct pawli_switchover *switchover)
+static void stop_searching(struct pawli_switchover *switchover)
 {
     switchover->is_running = switchover->is_first_search = false;
     pawli_loop_timer_clear(primary_of(switchover)->config->loop, &switchover->timer);
@@ -122,7 +122,7 @@ static int on_script_reply(struct pawli_pipeline_call *call, const redisReply *r
         schedule_search(switchover);
         return 0;
     }
-    stop(switchover);
+    stop_searching(switchover);
     if (reply->type == REDIS_REPLY_INTEGER && reply->integer == PAWLI_SWITCHOVER_PROVEN) {
         pawli_conn_log(primary_of(switchover), PAWL_LOG_WARN,
                        "the failover lost no writes, so the recovery period has ended early");
@@ -137,7 +137,7 @@ static void on_script_failure(struct pawli_pipeline_call *call, int code)
 
     (void)code;
     (void)finish_call(switchover);
-    stop(switchover);
+    stop_searching(switchover);
 }
 
 /* ---- Lifetime ---- */
@@ -159,7 +159,7 @@ void pawli_switchover_reset(struct pawli_switchover *switchover)
 {
     bool was_running = switchover->is_running;
 
-    stop(switchover);
+    stop_searching(switchover);
     switchover->started_ns = 0;
     if (was_running)
         pawli_switchover_try(switchover, switchover->slot);
@@ -180,6 +180,6 @@ void pawli_switchover_init(struct pawli_switchover *switchover, struct pawli_pip
 
 void pawli_switchover_destroy(struct pawli_switchover *switchover)
 {
-    stop(switchover);
+    stop_searching(switchover);
     pawli_replica_survey_destroy(&switchover->survey);
 }

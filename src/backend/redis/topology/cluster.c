@@ -67,8 +67,8 @@ struct cluster {
     struct pawli_node_events events;
     struct pawli_slot_reader reader;
     struct pawli_primary_watch watch; /* stopped in a cluster */
-    bool required;                    /* the URL names a cluster, or several of its nodes */
-    bool mapped;
+    bool requires_map;                /* the URL names a cluster, or several of its nodes */
+    bool has_map;
     bool closing;
     int map_error;              /* of the latest attempt to read the map */
     struct pawli_list shards;   /* never empty; the first gets the slots without a known owner */
@@ -100,14 +100,14 @@ static const struct pawli_endpoint *endpoint_of(struct pawli_node *node)
 
 static bool awaits_first_map(const struct cluster *self)
 {
-    return self->config.is_cluster && !self->mapped && self->map_error == 0;
+    return self->config.is_cluster && !self->has_map && self->map_error == 0;
 }
 
 /* A holder that knows only its seed cannot follow a failover of that node. So requests wait for the
  * first map. If that fails, a seed that was not named as a cluster can still serve them. */
 static bool can_route(const struct cluster *self)
 {
-    return self->mapped || !(self->required || awaits_first_map(self));
+    return self->has_map || !(self->requires_map || awaits_first_map(self));
 }
 
 static bool allocate_owners(struct cluster *self)
@@ -139,7 +139,7 @@ static struct pawli_node *cluster_node_for_key(struct pawli_topology *topology,
     return use_shard(owner != NULL ? owner : first_shard(self));
 }
 
-static enum pawli_error_action defer(struct cluster *self, struct pawli_request *req)
+static enum pawli_error_action defer_request(struct cluster *self, struct pawli_request *req)
 {
     if (pawli_list_empty(&self->deferred))
         pawli_loop_timer_set(self->config.loop, &self->retry_timer, pawli_boot_ns() + RETRY_NS);
@@ -185,7 +185,7 @@ static void cluster_submit(struct pawli_topology *topology, struct pawli_request
     if (can_route(self) || self->closing)
         pawli_node_submit(cluster_node_for_key(topology, req->key), req);
     else
-        (void)defer(self, req);
+        (void)defer_request(self, req);
 }
 
 /* Retries for one command timeout, so that callers do not notice an ordinary slot migration. */
@@ -193,7 +193,8 @@ static enum pawli_error_action retry_later(struct cluster *self, struct pawli_re
 {
     if (req->routing.retry_until_ns == 0)
         req->routing.retry_until_ns = pawli_after_ns(self->config.opts->command_timeout_ms);
-    return pawli_boot_ns() < req->routing.retry_until_ns ? defer(self, req) : PAWLI_ACTION_FAIL;
+    return pawli_boot_ns() < req->routing.retry_until_ns ? defer_request(self, req)
+                                                         : PAWLI_ACTION_FAIL;
 }
 
 static enum pawli_error_action redirect(struct cluster *self, struct pawli_request *req,
@@ -274,7 +275,7 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
         return req->server_us > 0 ? retry_later(self, req) : PAWLI_ACTION_FAIL;
     case PAWLI_ERROR_UNSENT:
         if (awaits_first_map(self))
-            return defer(self, req);
+            return defer_request(self, req);
         owner = cluster_node_for_key(&self->base, req->key);
         return owner != node ? redirect(self, req, owner, false) : PAWLI_ACTION_FAIL;
     default:
@@ -296,7 +297,7 @@ static int cluster_status(struct pawli_topology *topology, const char **ret_deta
     }
     if (!self->config.is_cluster) {
         *ret_detail = pawli_conn_detail(pawli_node_conn(seed));
-        return self->watch.holding ? PAWLI_CONNECTING : pawli_node_conn(seed)->status;
+        return self->watch.delays_requests ? PAWLI_CONNECTING : pawli_node_conn(seed)->status;
     }
     *ret_detail = "";
     FOR_EACH_SHARD (shard, self) {
@@ -398,7 +399,7 @@ static void enter_cluster_mode(struct cluster *self, struct pawli_node *seed)
     pawli_slot_reader_request(&self->reader, 0);
     /* The URL's other hosts may outvote this one, so it must grant nothing before the first map. */
     if (self->reader.n_seeds > 1) {
-        self->required = true;
+        self->requires_map = true;
         seed->tenure.until_ns = 0;
     }
 }
@@ -497,7 +498,7 @@ static void free_unused_shards(struct cluster *self)
 static int assign_slots(struct cluster *self, const struct pawli_slot_map *map)
 {
     /* A lone node may be reached through a socket or a tunnel instead of its announced address. */
-    bool use_seed = map->n_nodes == 1 && !self->required && self->reader.n_seeds == 1;
+    bool use_seed = map->n_nodes == 1 && !self->requires_map && self->reader.n_seeds == 1;
 
     if (!allocate_owners(self))
         return PAWL_ENOMEM;
@@ -566,7 +567,7 @@ static void recheck_members(struct cluster *self)
 {
     FOR_EACH_SHARD (shard, self) {
         struct pawli_node *node = shard->node;
-        bool is_unchecked = self->mapped && node->tenure.until_ns == 0;
+        bool is_unchecked = self->has_map && node->tenure.until_ns == 0;
 
         if (is_unchecked || (self->reader.replaced_ns != 0 && pawli_node_is_up(node))) {
             node->tenure.until_ns = PAWLI_NEVER;
@@ -586,7 +587,7 @@ static int apply_map(struct cluster *self)
         if (shard->has_slots != shard->in_new_map)
             self->base.generation++;
         if (shard->has_slots && !shard->in_new_map) {
-            failover |= self->mapped && shard->started;
+            failover |= self->has_map && shard->started;
             shard->needed_ns = pawli_boot_ns();
         }
         shard->has_slots = shard->in_new_map;
@@ -594,10 +595,10 @@ static int apply_map(struct cluster *self)
             pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
     }
     /* The first poll is late, so that a short-lived client connects only to the shards it uses. */
-    if (failover || !self->mapped)
+    if (failover || !self->has_map)
         pawli_loop_timer_set(self->config.loop, &self->poll_timer,
                              pawli_after_ns(failover ? 0 : POLL_MS));
-    self->mapped = true;
+    self->has_map = true;
     assign_marker_tags(self);
     free_unused_shards(self);
     if (failover) /* The new primary may lack a lock. Its holder must learn that now. */
@@ -641,7 +642,7 @@ static void cluster_start(struct pawli_topology *topology)
     struct cluster *self = cluster_of(topology);
     struct shard *seed = first_shard(self);
 
-    if (self->required) {
+    if (self->requires_map) {
         pawli_slot_reader_request(&self->reader, 0);
         return;
     }
@@ -699,8 +700,8 @@ static int configure(struct cluster *self, struct pawli_url *url)
     struct pawli_conn_config *config = &self->config;
     struct shard *seed;
 
-    config->is_cluster = self->required = strcmp(url->scheme->name, "redis+cluster") == 0;
-    if (self->required && config->db != 0)
+    config->is_cluster = self->requires_map = strcmp(url->scheme->name, "redis+cluster") == 0;
+    if (self->requires_map && config->db != 0)
         return pawli_url_error("a cluster has only database 0; use prefix to separate locks");
     config->check_member = check_member;
     pawli_conn_config_init(config);
@@ -712,7 +713,7 @@ static int configure(struct cluster *self, struct pawli_url *url)
     if (seed == NULL)
         return PAWL_ENOMEM;
     seed->has_slots = true;
-    seed->started = !self->required; /* by cluster_start() */
+    seed->started = !self->requires_map; /* by cluster_start() */
     return 0;
 }
 

@@ -45,7 +45,7 @@ static bool is_refresh_due(struct pawli_marker_watch *watch)
     return watch->refresh_due_ns <= pawli_boot_ns();
 }
 
-static void submit(struct pawli_marker_watch *watch)
+static void submit_request(struct pawli_marker_watch *watch)
 {
     watch->is_in_flight = true;
     pawli_node_submit(watch->node, &watch->request);
@@ -79,7 +79,7 @@ static void send_refresh(struct pawli_marker_watch *watch)
                                              .refresh.uses_locks = watch->uses_locks,
                                              .recovery = watch->topology->recovery,
                                              .done = on_refreshed };
-    submit(watch);
+    submit_request(watch);
 }
 
 /* Hashes the reply to CLUSTER NODES, apart from the times. */
@@ -101,7 +101,7 @@ static void on_nodes(struct pawli_request *req)
 {
     struct pawli_marker_watch *watch = PAWLI_CONTAINER(req, struct pawli_marker_watch, request);
     const redisReply *nodes = req->reply.raw;
-    uint64_t layout;
+    uint64_t layout_hash;
 
     watch->is_in_flight = false;
     if (req->reply.code != 0)
@@ -112,11 +112,11 @@ static void on_nodes(struct pawli_request *req)
     }
     watch->nodes_due_ns =
         pawli_after_ns(MAX(NODES_POLL_MS, (int64_t)nodes->len / NODES_BYTES_PER_MS));
-    layout = hash_layout(nodes);
+    layout_hash = hash_layout(nodes);
     /* Not at once: for half a second, the script relies on a check from before the change. */
-    if (layout != watch->layout)
+    if (layout_hash != watch->layout_hash)
         watch->refresh_due_ns = 0;
-    watch->layout = layout;
+    watch->layout_hash = layout_hash;
 }
 
 /* Resharding raises the epoch and takes copies of the marker away. INFO shows neither. */
@@ -126,7 +126,7 @@ static void poll_nodes(struct pawli_marker_watch *watch)
 
     watch->request =
         (struct pawli_request){ .op = PAWLI_OP_COMMAND, .command = { argv, 2 }, .done = on_nodes };
-    submit(watch);
+    submit_request(watch);
 }
 
 static void on_info(struct pawli_request *req)
@@ -164,5 +164,5 @@ void pawli_marker_watch_poll(struct pawli_marker_watch *watch, int64_t interval_
     watch->polled_ns = now_ns;
     watch->request =
         (struct pawli_request){ .op = PAWLI_OP_COMMAND, .command = { argv, 2 }, .done = on_info };
-    submit(watch);
+    submit_request(watch);
 }

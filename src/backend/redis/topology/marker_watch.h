@@ -29,7 +29,7 @@ struct pawli_marker_watch {
     char replid[PAWLI_RUN_ID_SIZE];
     int64_t epoch;
     unsigned generation;
-    uint64_t layout; /* a hash of CLUSTER NODES */
+    uint64_t layout_hash; /* a hash of CLUSTER NODES */
     bool uses_locks;
 
     int64_t polled_ns;

@@ -71,14 +71,14 @@ static bool same_address(const struct pawli_address *a, const struct pawli_addre
     return a->len == b->len && memcmp(a->bytes, b->bytes, a->len) == 0;
 }
 
-static bool is_name(const struct pawli_endpoint *endpoint)
+static bool is_host_name(const struct pawli_endpoint *endpoint)
 {
     return !pawli_endpoint_is_unix(endpoint) && !pawli_endpoint_is_ip(endpoint);
 }
 
 /* ---- Dialing the primary ---- */
 
-static void switch_to(struct pawli_watched_host *host)
+static void switch_to_host(struct pawli_watched_host *host)
 {
     host->watch->current = host;
     host->watch->moved = false;
@@ -112,10 +112,13 @@ static bool redial(struct pawli_dialer *dialer, void *arg)
 
 static bool is_node_server(const struct pawli_primary_watch *watch, const struct probe *probe)
 {
-    return pawli_node_is_up(watch->node) &&
-           ((!probe->is_sample &&
-             same_address(&probe->address, &pawli_node_conn(watch->node)->dialer.address)) ||
-            (probe->run_id[0] != '\0' && strcmp(probe->run_id, watch->node->server.run_id) == 0));
+    const struct pawli_address *node_address = &pawli_node_conn(watch->node)->dialer.address;
+
+    if (!pawli_node_is_up(watch->node))
+        return false;
+    if (!probe->is_sample && same_address(&probe->address, node_address))
+        return true;
+    return probe->run_id[0] != '\0' && strcmp(probe->run_id, watch->node->server.run_id) == 0;
 }
 
 /* Without run ids, the addresses of one name count as one server. */
@@ -185,7 +188,7 @@ static int read_role(struct pawli_conn *conn, const redisReply *reply)
      * primary, so do not wait for that timeout. */
     if (probe->primary && !was_primary && !pawli_node_is_up(watch->node) &&
         probe->host != watch->current)
-        switch_to(probe->host);
+        switch_to_host(probe->host);
     return 0;
 }
 
@@ -202,7 +205,7 @@ static void on_probe_state(struct pawli_conn *conn, int code)
     wake_at(probe->host->watch, 0);
 }
 
-static void set_open(struct probe *probe, bool open)
+static void set_probe_open(struct probe *probe, bool open)
 {
     static const struct pawli_handshake_step step = { .command = "INFO",
                                                       .argument = "server",
@@ -245,7 +248,7 @@ static void add_probe(struct pawli_watched_host *host, const struct pawli_addres
 
 static void free_probe(struct probe *probe)
 {
-    set_open(probe, false);
+    set_probe_open(probe, false);
     pawli_list_remove(&probe->link);
     free(probe);
 }
@@ -372,7 +375,7 @@ static void apply_dialer_lookup(struct pawli_watched_host *host, const struct pa
 static void restart_probes(struct pawli_primary_watch *watch)
 {
     FOR_EACH_PROBE (probe, watch) {
-        set_open(probe, false);
+        set_probe_open(probe, false);
         probe->pending = true;
         probe->primary = false;
         probe->run_id[0] = '\0';
@@ -408,7 +411,7 @@ static void on_role_checked(struct pawli_request *req)
     if (!watch->conflict)
         return;
     if (pawli_reports_role(req->reply.raw, false))
-        switch_to(watch->current);
+        switch_to_host(watch->current);
     else if (!watch->warned)
         pawli_conn_log(pawli_node_conn(watch->node), PAWL_LOG_WARN, "%s",
                        pawli_node_detail(watch->node));
@@ -466,7 +469,7 @@ static void update_tenure(struct pawli_primary_watch *watch, bool is_connecting)
     node->tenure.error = watch->conflict ? PAWL_ENOTPRIMARY : PAWL_ENOTREADY;
     if (watch->conflict) {
         node->tenure.until_ns = 0;
-    } else if (has_recovery && is_name(watch->current->endpoint)) {
+    } else if (has_recovery && is_host_name(watch->current->endpoint)) {
         pawli_node_confirm(node, watch->proof, PROOF_NS);
         (void)snprintf(
             node->tenure.detail, sizeof node->tenure.detail,
@@ -490,7 +493,7 @@ static const struct probe *update_probes(struct pawli_primary_watch *watch)
         bool is_own = is_node_server(watch, probe);
 
         if (probe->is_sample && !(probe->pending && in_time)) {
-            watch->balanced |= is_other_primary(watch, probe);
+            watch->found_balancer |= is_other_primary(watch, probe);
             free_probe(probe);
             continue;
         }
@@ -499,7 +502,7 @@ static const struct probe *update_probes(struct pawli_primary_watch *watch)
             memcpy(probe->run_id, watch->node->server.run_id, sizeof probe->run_id);
             watch->moved &= probe->host != watch->current; /* a name may rotate among addresses */
         }
-        set_open(probe, !is_own && (pawli_node_is_up(watch->node) || !is_alone));
+        set_probe_open(probe, !is_own && (pawli_node_is_up(watch->node) || !is_alone));
         watch->settled &= !(in_time && probe->pending);
         if (!probe->is_sample && is_other_primary(watch, probe))
             other = probe;
@@ -507,9 +510,10 @@ static const struct probe *update_probes(struct pawli_primary_watch *watch)
     return other;
 }
 
-static void decide(struct pawli_primary_watch *watch)
+static void apply_probe_results(struct pawli_primary_watch *watch)
 {
-    bool was_settled = watch->settled, was_holding = watch->holding, had_conflict = watch->conflict;
+    bool was_settled = watch->settled, was_delaying = watch->delays_requests,
+         had_conflict = watch->conflict;
     bool was_confirmed = pawli_node_is_confirmed(watch->node);
     const struct probe *other = update_probes(watch);
 
@@ -518,21 +522,21 @@ static void decide(struct pawli_primary_watch *watch)
     if (watch->moved && pawli_node_is_up(watch->node) && (watch->settled || other != NULL)) {
         pawli_conn_log(pawli_node_conn(watch->node), PAWL_LOG_WARN,
                        "%s has a new address; reconnecting", watch->current->endpoint->host);
-        switch_to(watch->current);
+        switch_to_host(watch->current);
         return;
     }
     set_conflict(watch, other);
-    update_tenure(watch, was_holding);
-    watch->holding &= !watch->settled;
-    if (watch->holding != was_holding || watch->conflict != had_conflict ||
+    update_tenure(watch, was_delaying);
+    watch->delays_requests &= !watch->settled;
+    if (watch->delays_requests != was_delaying || watch->conflict != had_conflict ||
         (!was_confirmed && pawli_node_is_up(watch->node) && pawli_node_is_confirmed(watch->node)))
         watch->changed(watch, true);
     else if (watch->settled && !was_settled)
         watch->changed(watch, false);
-    pawli_pipeline_hold(&watch->node->pipeline, watch->holding);
+    pawli_pipeline_set_paused(&watch->node->pipeline, watch->delays_requests);
 }
 
-static void schedule(struct pawli_primary_watch *watch)
+static void schedule_next_check(struct pawli_primary_watch *watch)
 {
     int64_t at_ns = watch->settled ? watch->lookup_ns : MIN(watch->lookup_ns, watch->settle_ns);
 
@@ -557,8 +561,8 @@ static void on_timer(struct pawli_timer *timer)
         FOR_EACH_PROBE (probe, watch)
             poll_role(probe);
     }
-    decide(watch);
-    schedule(watch);
+    apply_probe_results(watch);
+    schedule_next_check(watch);
 }
 
 static void choose_role_query(struct pawli_primary_watch *watch)
@@ -580,7 +584,7 @@ void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
     const struct pawli_dialer *dialer = &pawli_node_conn(watch->node)->dialer;
 
     watch->moved = false;
-    watch->holding = code == 0;
+    watch->delays_requests = code == 0;
     if (code == 0) {
         watch->n_failed_dials = 0;
         watch->redial_until_ns = PAWLI_NEVER;
@@ -589,19 +593,19 @@ void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
         choose_role_query(watch);
         apply_dialer_lookup(watch->current, dialer);
         /* The handshake may have turned the recovery period on, which needs frequent lookups. */
-        if (is_name(watch->current->endpoint))
+        if (is_host_name(watch->current->endpoint))
             watch->lookup_ns = MIN(watch->lookup_ns, pawli_after_ns(LOOKUP_MS));
     }
     set_conflict(watch, update_probes(watch));
     update_tenure(watch, code == 0);
-    watch->holding &= !watch->settled;
-    pawli_pipeline_hold(&watch->node->pipeline, watch->holding);
-    schedule(watch);
+    watch->delays_requests &= !watch->settled;
+    pawli_pipeline_set_paused(&watch->node->pipeline, watch->delays_requests);
+    schedule_next_check(watch);
 }
 
 void pawli_primary_watch_sample(struct pawli_primary_watch *watch)
 {
-    watch->balanced = false;
+    watch->found_balancer = false;
     if (watch->compares_shards)
         check_own_role(watch);
     for (int i = 0; i < SAMPLES && pawli_node_is_up(watch->node); i++)
@@ -617,7 +621,7 @@ void pawli_primary_watch_diagnose(struct pawli_primary_watch *watch, struct pawl
     if (watch->conflict)
         pawli_report_add(report, PAWL_SEVERITY_FAIL, "primaries", fix, "%s",
                          pawli_node_detail(watch->node));
-    else if (watch->balanced)
+    else if (watch->found_balancer)
         pawli_report_add(
             report, PAWL_SEVERITY_FAIL, "primaries", fix,
             N_("connections to this address reach different primaries: two clients can hold the same lock"));
@@ -646,7 +650,7 @@ void pawli_primary_watch_start(struct pawli_primary_watch *watch,
     dialer->redial_arg = watch;
     for (size_t i = 0; i < n_endpoints; i++) {
         watch->hosts[i] = (struct pawli_watched_host){ .watch = watch, .endpoint = &endpoints[i] };
-        if (!is_name(&endpoints[i]))
+        if (!is_host_name(&endpoints[i]))
             continue;
         node->tenure.margin_ms = MARGIN_MS;
         watch->lookup_ns = pawli_boot_ns() + LOOKUP_MS * PAWLI_NS_PER_MS;
@@ -655,7 +659,7 @@ void pawli_primary_watch_start(struct pawli_primary_watch *watch,
         watch->settle_ns = pawli_boot_ns() + SETTLE_NS;
         start_lookups(watch);
     }
-    schedule(watch);
+    schedule_next_check(watch);
 }
 
 void pawli_primary_watch_stop(struct pawli_primary_watch *watch)

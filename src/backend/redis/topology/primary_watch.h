@@ -35,11 +35,11 @@ struct pawli_primary_watch {
     void (*changed)(struct pawli_primary_watch *watch, bool state_changed);
 
     /* Read by the owner. */
-    bool settled;  /* all servers have replied, or have had enough time */
-    bool holding;  /* the node has connected, and its requests wait until then */
-    bool conflict; /* there are two primaries */
+    bool settled;         /* all servers have replied, or have had enough time */
+    bool delays_requests; /* the node has connected, and its requests wait until then */
+    bool conflict;        /* there are two primaries */
 
-    bool balanced; /* pawli_primary_watch_sample() has reached another primary */
+    bool found_balancer; /* pawli_primary_watch_sample() has reached another primary */
     const struct pawli_topology *topology;
     struct pawli_node *node; /* NULL while stopped */
     struct pawli_watched_host hosts[PAWLI_URL_ENDPOINTS_MAX];

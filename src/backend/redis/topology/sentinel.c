@@ -244,6 +244,8 @@ static void follow_process(struct service *service)
     struct pawli_instant now = pawli_instant_now();
     enum pawli_named_process named = pawli_election_follow_process(election, now);
     bool is_new = named == PAWLI_NEW_PROCESS;
+    bool is_retry_due =
+        service->base.has_recovery && now.boot_ns - conn->ready_ns > PAWLI_VOTE_VALID_NS;
 
     if (named == PAWLI_NO_PROCESS)
         return;
@@ -255,8 +257,7 @@ static void follow_process(struct service *service)
     /* Either the address has passed to another process, or the sentinels have not yet noticed a
      * restart. This client's DNS may lag behind theirs, so one reconnect may not be enough. */
     if (pawli_node_is_up(node) && !pawli_node_may_be_process(node, election->run_id) &&
-        (is_new ||
-         (service->base.has_recovery && now.boot_ns - conn->ready_ns > PAWLI_VOTE_VALID_NS))) {
+        (is_new || is_retry_due)) {
         pawli_conn_log(conn, is_new ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
                        "the sentinels of %s name another server process; reconnecting",
                        service->name);
@@ -317,14 +318,14 @@ static int on_links_listed(struct pawli_pipeline_call *call, const redisReply *r
         pawli_election_apply_links(&service->election, reply->str, now);
         service->tenure->age_ms = pawli_election_age_ms(&service->election, now);
     }
-    pawli_pipeline_hold(call->pipeline, false);
+    pawli_pipeline_set_paused(call->pipeline, false);
     return 0;
 }
 
 static void on_list_links_failure(struct pawli_pipeline_call *call, int code)
 {
     (void)code;
-    pawli_pipeline_hold(call->pipeline, false);
+    pawli_pipeline_set_paused(call->pipeline, false);
 }
 
 /* CLIENT LIST is slow on a busy server. Only a new client needs it, and only if no script has run
@@ -333,8 +334,8 @@ static void on_node_state(void *arg, struct pawli_node *node, int code)
 {
     struct service *service = arg;
 
-    if (code == 0 &&
-        pawli_election_offer_successor(&service->election, &node->server, pawli_instant_now()))
+    if (code == 0 && pawli_election_offer_promoted_replica(&service->election, &node->server,
+                                                           pawli_instant_now()))
         follow_process(service);
     if (code == 0 && service->config.n_connects == 1 && service->base.has_recovery &&
         !node->server.wrote_marker) {
@@ -342,7 +343,7 @@ static void on_node_state(void *arg, struct pawli_node *node, int code)
                                                             .on_reply = on_links_listed,
                                                             .on_failure = on_list_links_failure,
                                                             .pipeline = &node->pipeline };
-        pawli_pipeline_hold(&node->pipeline, true);
+        pawli_pipeline_set_paused(&node->pipeline, true);
         pawli_pipeline_resend(&service->list_links); /* ahead of the held requests */
     }
     service->events.state(service->events.arg, code, pawli_node_detail(node));

@@ -70,14 +70,14 @@ static bool is_followed(const struct pawli_election *election, const struct pawl
 static const char *named_process(const struct pawli_election *election,
                                  const struct pawli_vote *vote)
 {
-    return vote->run_id[0] == '\0' && is_followed(election, vote) ? election->successor
+    return vote->run_id[0] == '\0' && is_followed(election, vote) ? election->promoted_run_id
                                                                   : vote->run_id;
 }
 
 /* Whether no other process can have had the early votes. In epoch 0, there has been no failover. */
 static bool had_early_votes(const struct pawli_election *election, const char *run_id)
 {
-    return election->epoch == 0 || strcmp(run_id, election->successor) == 0;
+    return election->epoch == 0 || strcmp(run_id, election->promoted_run_id) == 0;
 }
 
 /* Returns for how long a sentinel's votes have counted for no other process. */
@@ -242,7 +242,7 @@ bool pawli_election_follow_address(struct pawli_election *election, const struct
         return false;
     election->primary = vote->primary;
     election->epoch = vote->epoch;
-    election->successor[0] = '\0';
+    election->promoted_run_id[0] = '\0';
     election->has_process = false;
     return true;
 }
@@ -250,8 +250,9 @@ bool pawli_election_follow_address(struct pawli_election *election, const struct
 /* A failover promotes one replica. A process that takes over its address afterwards was never a
  * replica, even if it has loaded the same data. A former primary that takes it over has written the
  * recovery marker in an earlier epoch. model: trust/successor */
-bool pawli_election_offer_successor(struct pawli_election *election,
-                                    const struct pawli_preflight *server, struct pawli_instant now)
+bool pawli_election_offer_promoted_replica(struct pawli_election *election,
+                                           const struct pawli_preflight *server,
+                                           struct pawli_instant now)
 {
     const struct pawli_vote *vote;
 
@@ -262,7 +263,7 @@ bool pawli_election_offer_successor(struct pawli_election *election,
      * that another process has replaced. */
     if (election->has_process && strcmp(election->run_id, server->run_id) != 0)
         return false;
-    memcpy(election->successor, server->run_id, sizeof election->successor);
+    memcpy(election->promoted_run_id, server->run_id, sizeof election->promoted_run_id);
     vote = find_process(election, now);
     return vote != NULL && strcmp(named_process(election, vote), server->run_id) == 0;
 }
@@ -295,7 +296,7 @@ enum pawli_named_process pawli_election_follow_process(struct pawli_election *el
     election->has_process = true;
     election->confirmed = vote->sent;
     /* Another process has replaced the successor, so early votes must no longer count for it. */
-    if (strcmp(election->run_id, election->successor) != 0)
-        election->successor[0] = '\0';
+    if (strcmp(election->run_id, election->promoted_run_id) != 0)
+        election->promoted_run_id[0] = '\0';
     return is_new ? PAWLI_NEW_PROCESS : PAWLI_SAME_PROCESS;
 }

@@ -65,12 +65,12 @@ struct pawli_election {
     /* What the client follows. Zero at first, and changed only by the functions below. */
     struct pawli_endpoint primary;
     int64_t epoch;
-    char successor[PAWLI_RUN_ID_SIZE]; /* in this epoch; "" if it has not been found */
-    char run_id[PAWLI_RUN_ID_SIZE];    /* that a majority has named last */
-    bool has_process;                  /* that was at this address and in this epoch */
-    struct pawli_instant confirmed;    /* when the first poll of that majority was sent */
-    int64_t address_age_ms;            /* according to that majority */
-    int64_t named_since_ns;            /* no majority has named another process since then */
+    char promoted_run_id[PAWLI_RUN_ID_SIZE]; /* in this epoch; "" if it has not been found */
+    char run_id[PAWLI_RUN_ID_SIZE];          /* that a majority has named last */
+    bool has_process;                        /* that was at this address and in this epoch */
+    struct pawli_instant confirmed;          /* when the first poll of that majority was sent */
+    int64_t address_age_ms;                  /* according to that majority */
+    int64_t named_since_ns;                  /* no majority has named another process since then */
 };
 
 /* ---- Reading a vote ---- */
@@ -99,8 +99,9 @@ size_t pawli_election_count_supporters(const struct pawli_election *election);
 bool pawli_election_follow_address(struct pawli_election *election, const struct pawli_vote *vote);
 /* Lets early votes count for @server, which the client has reached at the address that it follows,
  * if that is the successor. Returns whether a majority then names @server. */
-bool pawli_election_offer_successor(struct pawli_election *election,
-                                    const struct pawli_preflight *server, struct pawli_instant now);
+bool pawli_election_offer_promoted_replica(struct pawli_election *election,
+                                           const struct pawli_preflight *server,
+                                           struct pawli_instant now);
 
 enum pawli_named_process { PAWLI_NO_PROCESS, PAWLI_SAME_PROCESS, PAWLI_NEW_PROCESS };
 

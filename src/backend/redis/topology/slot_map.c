@@ -234,8 +234,8 @@ int pawli_slot_reader_check_member(const struct pawli_slot_reader *reader, struc
 
 /* For the first map, a seed that has not replied counts if the offer lists its address. With IP
  * addresses in the URL, one lookup is then enough. */
-static bool supports(const struct pawli_slot_reader *reader, size_t seed,
-                     const struct pawli_slot_map *offer)
+static bool seed_supports_offer(const struct pawli_slot_reader *reader, size_t seed,
+                                const struct pawli_slot_map *offer)
 {
     if (has_slots(&reader->offers[seed]))
         return is_same_cluster(offer, &reader->offers[seed]);
@@ -253,7 +253,7 @@ static struct pawli_slot_map *find_majority_offer(struct pawli_slot_reader *read
         if (!has_slots(&reader->offers[i]))
             continue;
         for (size_t seed = 0; seed < reader->n_seeds; seed++)
-            n_supporters += supports(reader, seed, &reader->offers[i]);
+            n_supporters += seed_supports_offer(reader, seed, &reader->offers[i]);
         if (2 * n_supporters > reader->n_seeds)
             return &reader->offers[i];
     }
@@ -269,7 +269,7 @@ static struct pawli_slot_map *find_undisputed_offer(struct pawli_slot_reader *re
             continue;
         if (first == NULL)
             first = &reader->offers[i];
-        else if (!supports(reader, i, first))
+        else if (!seed_supports_offer(reader, i, first))
             return NULL;
     }
     return first;
