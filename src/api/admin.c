@@ -53,23 +53,23 @@ static void finish_job(struct pawli_job *job, int result, const char *detail)
 
 static int start_job(struct pawli_operation *op)
 {
-    struct job_call *c = PAWLI_CONTAINER(op, struct job_call, op);
+    struct job_call *call = PAWLI_CONTAINER(op, struct job_call, op);
 
-    c->job->start(c->job, c->store != NULL ? c->store : op->client->store);
+    call->job->start(call->job, call->store != NULL ? call->store : op->client->store);
     return 0;
 }
 
 static int run_job(struct pawli_admin *admin, struct pawli_job *job)
 {
-    struct job_call *c = pawli_operation_new(admin->client, sizeof *c, start_job, NULL);
+    struct job_call *call = pawli_operation_new(admin->client, sizeof *call, start_job, NULL);
     int rc = PAWL_ENOMEM;
 
-    if (c != NULL) {
-        c->job = job;
-        c->store = admin->store;
+    if (call != NULL) {
+        call->job = job;
+        call->store = admin->store;
         job->finish = finish_job;
-        job->finish_arg = &c->op;
-        rc = pawli_operation_run(&c->op, PAWLI_NEVER);
+        job->finish_arg = &call->op;
+        rc = pawli_operation_run(&call->op, PAWLI_NEVER);
     }
     if (rc < 0)
         (void)snprintf(admin->detail, sizeof admin->detail, "%s", pawl_error_detail());
@@ -101,34 +101,34 @@ static int admin_end(struct pawli_admin *admin, int rc)
 
 static void on_inspected(struct pawli_query *query, int result, const char *detail)
 {
-    struct listing *l = PAWLI_CONTAINER(query, struct inspection, query)->listing;
+    struct listing *listing = PAWLI_CONTAINER(query, struct inspection, query)->listing;
 
     /* This result means either that the server is too old or that a newer pawl wrote the record. An
      * old server would have failed the scan already, so here it concerns only this record. */
-    if (result == PAWL_EVERSION && l->scanning) {
-        l->list->n_unreadable++;
+    if (result == PAWL_EVERSION && listing->scanning) {
+        listing->list->n_unreadable++;
     } else if (pawli_is_error(result) && result != PAWL_EWRONGTYPE && result != PAWL_ENAME &&
-               l->error == 0) {
-        l->error = result;
-        (void)snprintf(l->detail, sizeof l->detail, "%s",
+               listing->error == 0) {
+        listing->error = result;
+        (void)snprintf(listing->detail, sizeof listing->detail, "%s",
                        detail != NULL ? detail : pawl_strerror(result));
     }
-    if (--l->n_pending == 0)
-        l->job.finish(&l->job, l->error, l->detail);
+    if (--listing->n_pending == 0)
+        listing->job.finish(&listing->job, listing->error, listing->detail);
 }
 
 static void start_batch(struct pawli_job *job, struct pawli_store *store)
 {
-    struct listing *l = PAWLI_CONTAINER(job, struct listing, job);
+    struct listing *listing = PAWLI_CONTAINER(job, struct listing, job);
 
-    l->n_pending = l->batch_len;
+    listing->n_pending = listing->batch_len;
     /* The last completion wakes the caller, which may free the listing while this loop still runs.
      * So copy the length. */
-    for (size_t i = 0, n = l->batch_len; i < n; i++) {
-        int rc = store->backend->query(store, &l->batch[i].query);
+    for (size_t i = 0, n = listing->batch_len; i < n; i++) {
+        int rc = store->backend->query(store, &listing->batch[i].query);
 
         if (rc < 0)
-            on_inspected(&l->batch[i].query, rc, NULL);
+            on_inspected(&listing->batch[i].query, rc, NULL);
     }
 }
 
@@ -140,22 +140,22 @@ static bool is_listed(const struct pawl_lock_info *info, unsigned flags)
 }
 
 /* Inspects the batch and moves its locks to the list. If rc is an error, only frees the batch. */
-static int flush_batch(struct listing *l, int rc)
+static int flush_batch(struct listing *listing, int rc)
 {
-    struct pawl_lock_list *list = l->list;
+    struct pawl_lock_list *list = listing->list;
 
-    if (rc == 0 && l->batch_len > 0) {
+    if (rc == 0 && listing->batch_len > 0) {
         struct pawl_lock_info **grown =
-            reallocarray(list->locks, list->n_locks + l->batch_len, sizeof *grown);
+            reallocarray(list->locks, list->n_locks + listing->batch_len, sizeof *grown);
 
         if (grown != NULL)
             list->locks = grown;
-        rc = grown == NULL ? PAWL_ENOMEM : run_job(&l->admin, &l->job);
+        rc = grown == NULL ? PAWL_ENOMEM : run_job(&listing->admin, &listing->job);
     }
-    while (l->batch_len > 0) {
-        struct pawli_query *query = &l->batch[--l->batch_len].query;
+    while (listing->batch_len > 0) {
+        struct pawli_query *query = &listing->batch[--listing->batch_len].query;
 
-        if (rc == 0 && query->info != NULL && is_listed(query->info, l->scan.flags))
+        if (rc == 0 && query->info != NULL && is_listed(query->info, listing->scan.flags))
             list->locks[list->n_locks++] = query->info;
         else
             pawl_lock_info_free(query->info);
@@ -166,14 +166,14 @@ static int flush_batch(struct listing *l, int rc)
 
 static int add_name(struct pawli_scan *scan, const char *name, size_t len)
 {
-    struct listing *l = PAWLI_CONTAINER(scan, struct listing, scan);
-    struct inspection next = { { .kind = PAWLI_QUERY_INSPECT, .done = on_inspected }, l };
-    int rc = pawli_name_new(l->admin.client->opts.prefix, name, len, &next.query.name);
+    struct listing *listing = PAWLI_CONTAINER(scan, struct listing, scan);
+    struct inspection next = { { .kind = PAWLI_QUERY_INSPECT, .done = on_inspected }, listing };
+    int rc = pawli_name_new(listing->admin.client->opts.prefix, name, len, &next.query.name);
 
     if (rc < 0)
         return rc == PAWL_ENAME ? 0 : rc; /* A key with an invalid name is not a lock. */
-    l->batch[l->batch_len++] = next;
-    return l->batch_len == BATCH_SIZE ? flush_batch(l, 0) : 0;
+    listing->batch[listing->batch_len++] = next;
+    return listing->batch_len == BATCH_SIZE ? flush_batch(listing, 0) : 0;
 }
 
 static int compare_names(const void *a, const void *b)
@@ -204,37 +204,37 @@ static void sort_and_deduplicate(struct pawl_lock_list *list)
 int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, size_t max_keys,
               struct pawl_lock_list **ret_list)
 {
-    struct listing *l;
+    struct listing *listing;
     int rc = check_arguments(client, flags, PAWL_LIST_AMBIGUOUS, ret_list);
 
     if (rc < 0)
         return rc;
-    l = calloc(1, sizeof *l);
-    if (l == NULL || (l->list = calloc(1, sizeof *l->list)) == NULL) {
-        free(l);
+    listing = calloc(1, sizeof *listing);
+    if (listing == NULL || (listing->list = calloc(1, sizeof *listing->list)) == NULL) {
+        free(listing);
         return pawli_fail(PAWL_ENOMEM, "no memory for the list");
     }
-    l->admin = admin_begin(client);
-    l->job.start = start_batch;
-    l->scan.pattern = pattern == NULL ? "*" : pattern;
-    l->scan.flags = flags;
-    l->scan.max_keys = max_keys == 0 ? SIZE_MAX : max_keys;
-    l->scan.add = add_name;
-    l->scanning = strpbrk(l->scan.pattern, "*?[\\") != NULL;
-    if (!l->scanning)
-        rc = add_name(&l->scan, l->scan.pattern, strlen(l->scan.pattern));
+    listing->admin = admin_begin(client);
+    listing->job.start = start_batch;
+    listing->scan.pattern = pattern == NULL ? "*" : pattern;
+    listing->scan.flags = flags;
+    listing->scan.max_keys = max_keys == 0 ? SIZE_MAX : max_keys;
+    listing->scan.add = add_name;
+    listing->scanning = strpbrk(listing->scan.pattern, "*?[\\") != NULL;
+    if (!listing->scanning)
+        rc = add_name(&listing->scan, listing->scan.pattern, strlen(listing->scan.pattern));
     else
-        rc = client->backend->list(&l->admin, &l->scan);
-    rc = admin_end(&l->admin, flush_batch(l, rc));
+        rc = client->backend->list(&listing->admin, &listing->scan);
+    rc = admin_end(&listing->admin, flush_batch(listing, rc));
     if (rc == 0) {
-        sort_and_deduplicate(l->list);
-        l->list->truncated = l->scan.truncated || l->scan.may_miss_shards;
-        l->list->may_miss_shards = l->scan.may_miss_shards;
-        *ret_list = l->list;
+        sort_and_deduplicate(listing->list);
+        listing->list->truncated = listing->scan.truncated || listing->scan.may_miss_shards;
+        listing->list->may_miss_shards = listing->scan.may_miss_shards;
+        *ret_list = listing->list;
     } else {
-        pawl_lock_list_free(l->list);
+        pawl_lock_list_free(listing->list);
     }
-    free(l);
+    free(listing);
     return rc;
 }
 

@@ -151,7 +151,7 @@ int pawl_lock_acquire_many(struct pawl_client *client, const char *const *names,
     rc = prepare_acquire(client, names, n_names, opts, &lock);
     if (rc < 0)
         return rc;
-    rc = pawli_operation_run(&lock->acquire_op, pawli_part_result_by_ns(lock->parts[0]));
+    rc = pawli_operation_run(&lock->acquire_op, pawli_part_result_deadline_ns(lock->parts[0]));
     return deliver_handle(lock, rc, ret_lock);
 }
 
@@ -354,7 +354,7 @@ int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock)
     if (lock == NULL)
         return 0;
     for (size_t i = 0; i < lock->n_parts; i++)
-        end_ns = MIN(end_ns, lock->parts[i]->lease->max_end_ns);
+        end_ns = MIN(end_ns, lock->parts[i]->lease->max_hold_end_ns);
     if (end_ns == PAWLI_NEVER)
         return PAWL_UNLIMITED;
     return clamp_to_ms(end_ns - pawli_boot_ns());

@@ -22,7 +22,7 @@
 #define RETRY_MIN_MS 100
 #define RETRY_MAX_MS 5000
 
-static void clear(struct pawl_credentials *value)
+static void wipe_credentials(struct pawl_credentials *value)
 {
     if (value->password != NULL)
         explicit_bzero(value->password, strlen(value->password));
@@ -39,14 +39,14 @@ int pawl_credentials_set(struct pawl_credentials *credentials, const char *usern
     if (valid_ms < 0)
         return pawli_fail(PAWL_ERANGE, "password lifetime of %lld ms: must not be negative",
                           (long long)valid_ms);
-    clear(credentials);
+    wipe_credentials(credentials);
     if (valid_ms > 0)
         credentials->expires_ns = pawli_after_ns(MIN(valid_ms, PAWL_MAX_HOLD_MAX_MS));
     credentials->username = username != NULL ? strdup(username) : NULL;
     credentials->password = strdup(password);
     if (credentials->password != NULL && (username == NULL || credentials->username != NULL))
         return 0;
-    clear(credentials);
+    wipe_credentials(credentials);
     return pawli_fail(PAWL_ENOMEM, "out of memory");
 }
 
@@ -56,7 +56,7 @@ static bool differs(const char *a, const char *b)
 }
 
 /* Takes over @value, unless it is empty. */
-static void adopt(struct pawli_credentials *credentials, struct pawl_credentials *value)
+static void adopt_credentials(struct pawli_credentials *credentials, struct pawl_credentials *value)
 {
     const char *username = value->username != NULL ? value->username : credentials->opts->username;
 
@@ -66,7 +66,7 @@ static void adopt(struct pawli_credentials *credentials, struct pawl_credentials
         username = NULL;
     if (differs(username, credentials->username) || differs(value->password, credentials->password))
         credentials->version++;
-    clear(&credentials->current);
+    wipe_credentials(&credentials->current);
     credentials->current = *value;
     credentials->username = username;
     credentials->password = value->password;
@@ -114,7 +114,7 @@ static int load_env(const char *name, struct pawl_credentials *value)
         explicit_bzero(value->password + len, strlen(value->password + len));
     if (len > 0 || rc < 0)
         return rc;
-    clear(value);
+    wipe_credentials(value);
     return pawli_fail(PAWL_ESECRET,
                       "password_env=%.120s: this variable is not set, or its first line is empty",
                       is_name ? name : "...");
@@ -135,7 +135,7 @@ int pawli_credentials_init(struct pawli_credentials *credentials,
         rc = load_file(opts->password_file, &value);
     if (opts->password_file != NULL && pawli_is_regular_file(opts->password_file))
         credentials->file = opts->password_file;
-    adopt(credentials, &value);
+    adopt_credentials(credentials, &value);
     return rc;
 }
 
@@ -145,7 +145,7 @@ void pawli_credentials_refresh(struct pawli_credentials *credentials)
 
     if (credentials->file != NULL)
         (void)load_file(credentials->file, &value);
-    adopt(credentials, &value);
+    adopt_credentials(credentials, &value);
 }
 
 /* ---- Fetching in the background ---- */
@@ -209,7 +209,7 @@ static void on_fetch_done(struct pawli_task *task)
     /* The server may have learned the password meanwhile. */
     credentials->version += credentials->rejected;
     credentials->rejected = false;
-    adopt(credentials, &credentials->next);
+    adopt_credentials(credentials, &credentials->next);
     wake_after(credentials, next_fetch_delay_ns(credentials, succeeded));
     report_ready(credentials);
 }
@@ -260,6 +260,6 @@ void pawli_credentials_destroy(struct pawli_credentials *credentials)
     }
     if (credentials->loop != NULL)
         pawli_loop_timer_clear(credentials->loop, &credentials->timer);
-    clear(&credentials->next);
-    clear(&credentials->current);
+    wipe_credentials(&credentials->next);
+    wipe_credentials(&credentials->current);
 }

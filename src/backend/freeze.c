@@ -61,7 +61,7 @@ int64_t pawli_freeze_grown_ns(int64_t estimate_ns, int64_t previous_ns, int64_t 
 }
 
 /* A request that predates the history uses the oldest sample. */
-int64_t pawli_freeze_difference_ns(const struct pawli_freeze *freeze, int64_t sent_ns)
+int64_t pawli_freeze_offset_at_ns(const struct pawli_freeze *freeze, int64_t sent_ns)
 {
     unsigned i = freeze->n;
 
@@ -74,6 +74,6 @@ int64_t pawli_freeze_difference_ns(const struct pawli_freeze *freeze, int64_t se
 
 int64_t pawli_freeze_since_ns(const struct pawli_freeze *freeze, int64_t sent_ns, int64_t lease_ms)
 {
-    return pawli_freeze_grown_ns(estimate_offset_ns(), pawli_freeze_difference_ns(freeze, sent_ns),
-                                 pawli_jump_ns(lease_ms));
+    return pawli_freeze_grown_ns(estimate_offset_ns(), pawli_freeze_offset_at_ns(freeze, sent_ns),
+                                 pawli_freeze_threshold_ns(lease_ms));
 }

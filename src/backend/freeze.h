@@ -25,9 +25,10 @@ void pawli_freeze_sample(struct pawli_freeze *freeze);
 int64_t pawli_freeze_grown_ns(int64_t estimate_ns, int64_t previous_ns, int64_t threshold_ns);
 
 /* Returns the offset that was in effect at @sent_ns. */
-int64_t pawli_freeze_difference_ns(const struct pawli_freeze *freeze, int64_t sent_ns);
+int64_t pawli_freeze_offset_at_ns(const struct pawli_freeze *freeze, int64_t sent_ns);
 
-/* Returns the time spent frozen since @sent_ns, or 0 if it is within pawli_jump_ns(@lease_ms). */
+/* Returns the time spent frozen since @sent_ns, or 0 if it is within
+ * pawli_freeze_threshold_ns(@lease_ms). */
 int64_t pawli_freeze_since_ns(const struct pawli_freeze *freeze, int64_t sent_ns, int64_t lease_ms);
 
 #endif

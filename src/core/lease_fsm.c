@@ -46,10 +46,10 @@ static int64_t lease_ns(const struct pawli_lease_fsm *fsm)
 
 static int64_t grace_end_ns(const struct pawli_lease_fsm *fsm)
 {
-    return pawli_add_ns(fsm->max_end_ns, fsm->grace_ms * PAWLI_NS_PER_MS);
+    return pawli_add_ns(fsm->max_hold_end_ns, fsm->grace_ms * PAWLI_NS_PER_MS);
 }
 
-static int64_t valid_until(const struct pawli_lease_fsm *fsm, int64_t sent_ns, int64_t ttl_ms)
+static int64_t local_deadline_ns(const struct pawli_lease_fsm *fsm, int64_t sent_ns, int64_t ttl_ms)
 {
     int64_t until_ns = pawli_valid_until_ns(sent_ns, fsm->lease_ms, ttl_ms);
 
@@ -57,7 +57,7 @@ static int64_t valid_until(const struct pawli_lease_fsm *fsm, int64_t sent_ns, i
 }
 
 /* A third of the lease, minus up to 10 % jitter to spread out locks acquired together. */
-static int64_t interval_ns(struct pawli_lease_fsm *fsm)
+static int64_t renewal_interval_ns(struct pawli_lease_fsm *fsm)
 {
     int64_t third_ns = lease_ns(fsm) / 3;
 
@@ -73,7 +73,8 @@ static void schedule_renewal(struct pawli_lease_fsm *fsm, int64_t ttl_ms)
 
     fsm->renew_at_ns = PAWLI_NEVER;
     if (fsm->renew_on)
-        fsm->renew_at_ns = fsm->last_renewed_ns + earlier(interval_ns(fsm), later(early_ns, 0));
+        fsm->renew_at_ns =
+            fsm->last_renewed_ns + earlier(renewal_interval_ns(fsm), later(early_ns, 0));
 }
 
 void pawli_lease_fsm_init(struct pawli_lease_fsm *fsm, int64_t base_ns, int64_t ttl_ms,
@@ -84,13 +85,13 @@ void pawli_lease_fsm_init(struct pawli_lease_fsm *fsm, int64_t base_ns, int64_t 
     fsm->lease_ms = lease_ms;
     /* Fix the grace period now, so that a later change of the lease cannot move its end. */
     fsm->grace_ms = pawli_grace_ns(grace_ms, lease_ms) / PAWLI_NS_PER_MS;
-    fsm->max_end_ns = PAWLI_NEVER;
+    fsm->max_hold_end_ns = PAWLI_NEVER;
     if (max_hold_ms != PAWL_UNLIMITED)
-        fsm->max_end_ns = pawli_add_ns(base_ns, max_hold_ms * PAWLI_NS_PER_MS);
+        fsm->max_hold_end_ns = pawli_add_ns(base_ns, max_hold_ms * PAWLI_NS_PER_MS);
     fsm->renew_on = renew;
     fsm->backoff = *backoff;
     fsm->last_renewed_ns = base_ns;
-    fsm->valid_until_ns = valid_until(fsm, base_ns, ttl_ms);
+    fsm->valid_until_ns = local_deadline_ns(fsm, base_ns, ttl_ms);
     schedule_renewal(fsm, ttl_ms);
 }
 
@@ -108,7 +109,7 @@ static void mark_lost(struct pawli_lease_fsm *fsm, int reason, struct pawli_leas
 
 static void record_success(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev)
 {
-    int64_t until_ns = valid_until(fsm, ev->sent_ns, ev->ttl_ms);
+    int64_t until_ns = local_deadline_ns(fsm, ev->sent_ns, ev->ttl_ms);
 
     fsm->valid_until_ns = ev->exact ? until_ns : later(fsm->valid_until_ns, until_ns);
     fsm->last_renewed_ns = later(fsm->last_renewed_ns, ev->sent_ns);
@@ -123,7 +124,8 @@ static void record_success(struct pawli_lease_fsm *fsm, const struct pawli_lease
  * move it. */
 static bool lasts_until_max_hold(const struct pawli_lease_fsm *fsm)
 {
-    return pawli_add_ns(fsm->valid_until_ns, pawli_margin_ns(fsm->lease_ms)) >= fsm->max_end_ns;
+    return pawli_add_ns(fsm->valid_until_ns, pawli_margin_ns(fsm->lease_ms)) >=
+           fsm->max_hold_end_ns;
 }
 
 /* model: watchdog/renewed */
@@ -200,7 +202,7 @@ static void on_changed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
     } else {
         /* Partial release: the remaining lease may bring the renewal forward, but never delays
          * it. */
-        int64_t due_ns = fsm->last_renewed_ns + interval_ns(fsm);
+        int64_t due_ns = fsm->last_renewed_ns + renewal_interval_ns(fsm);
 
         fsm->renew_at_ns = was_on ? earlier(fsm->renew_at_ns, due_ns) : due_ns;
     }
@@ -252,7 +254,7 @@ static void check_held_deadlines(struct pawli_lease_fsm *fsm, int64_t now_ns, bo
 {
     /* With a zero grace period, the maximum hold and the lease end at the same time. Check the
      * maximum hold first, so that the holder gets EXPIRING and the right reason. */
-    if (now_ns >= fsm->max_end_ns && fsm->max_end_ns <= fsm->valid_until_ns) {
+    if (now_ns >= fsm->max_hold_end_ns && fsm->max_hold_end_ns <= fsm->valid_until_ns) {
         set_state(fsm, PAWLI_LEASE_EXPIRING);
         fx->notify_expiring = true;
         return;
@@ -277,7 +279,7 @@ static int64_t next_wakeup_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns)
         return earlier(wake_ns, grace_end_ns(fsm));
     if (fsm->state != PAWLI_LEASE_HELD)
         return PAWLI_NEVER;
-    wake_ns = earlier(wake_ns, fsm->max_end_ns);
+    wake_ns = earlier(wake_ns, fsm->max_hold_end_ns);
     if (!fsm->renewing)
         wake_ns = earlier(wake_ns, fsm->renew_at_ns);
     if (!fsm->at_risk)

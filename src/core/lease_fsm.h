@@ -57,7 +57,7 @@ struct pawli_lease_fsm {
     int64_t grace_ms;         /* already at most a third of the first lease */
     int64_t valid_until_ns;   /* only moves forward, except after a clock jump */
     int64_t clock_step_ns;    /* deducted for store clock steps since the last success */
-    int64_t max_end_ns;       /* end of the maximum hold, or PAWLI_NEVER */
+    int64_t max_hold_end_ns;  /* end of the maximum hold, or PAWLI_NEVER */
     int64_t renew_at_ns;      /* PAWLI_NEVER: renewal is off */
     int64_t last_renewed_ns;  /* sent_ns of the last success */
     int64_t renew_started_ns; /* start of the renewal in flight */

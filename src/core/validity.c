@@ -51,7 +51,7 @@ int64_t pawli_grace_ns(int64_t grace_ms, int64_t lease_ms)
     return grace_ns < third_ns ? grace_ns : third_ns;
 }
 
-int64_t pawli_jump_ns(int64_t lease_ms)
+int64_t pawli_freeze_threshold_ns(int64_t lease_ms)
 {
     int64_t half_ns = pawli_margin_ns(lease_ms) / 2;
 

@@ -21,6 +21,6 @@ bool pawli_is_recent_proof(int64_t age_ns, int64_t lease_ms);
 int64_t pawli_grace_ns(int64_t grace_ms, int64_t lease_ms);
 
 /* Threshold for freeze detection (backend/freeze.h): min(20 ms, margin/2). */
-int64_t pawli_jump_ns(int64_t lease_ms);
+int64_t pawli_freeze_threshold_ns(int64_t lease_ms);
 
 #endif

@@ -175,7 +175,7 @@ static int64_t next_probe_ns(const struct pawli_local_queue *queue)
 }
 
 /* Waiters are admitted only by the timer, so that no call from the engine calls the engine back. */
-static void schedule(struct pawli_local_queue *queue)
+static void schedule_queue_timer(struct pawli_local_queue *queue)
 {
     if (queue->n_deferred > 0)
         pawli_loop_timer_set(queue->client->loop, &queue->timer,
@@ -262,7 +262,7 @@ static void on_probed(struct pawli_query *probe, int result, const char *detail)
             record_busy(queue);
     }
     pawl_lock_info_free(probe->info);
-    schedule(queue);
+    schedule_queue_timer(queue);
     queue_unref(queue);
 }
 
@@ -286,7 +286,7 @@ static void send_probe(struct pawli_local_queue *queue)
 
 /* ---- Timeouts ---- */
 
-static bool is_no_reentry(const struct pawli_admission *waiter)
+static bool is_reentry_ruled_out(const struct pawli_admission *waiter)
 {
     return !waiter->is_reentering &&
            (!waiter->may_reenter || waiter->queue->holders_read_ns >= waiter->arrived_ns);
@@ -296,12 +296,12 @@ static bool is_no_reentry(const struct pawli_admission *waiter)
 static bool found_busy(const struct pawli_admission *waiter)
 {
     return waiter->is_blocked ||
-           (is_no_reentry(waiter) && waiter->queue->busy_ns > waiter->arrived_ns);
+           (is_reentry_ruled_out(waiter) && waiter->queue->busy_ns > waiter->arrived_ns);
 }
 
 /* Whether the store has had the time to show that the lock is busy. It has not if this process was
  * paused until just now, and that must not look like an outage. */
-static bool was_store_asked(const struct pawli_admission *waiter)
+static bool had_time_to_reply(const struct pawli_admission *waiter)
 {
     const struct pawli_local_queue *queue = waiter->queue;
     int64_t stalled_ns = pawli_boot_ns() - PAWLI_STALLED_NS;
@@ -318,7 +318,7 @@ static bool is_still_busy(const struct pawli_admission *waiter)
     if (found_busy(waiter) &&
         pawli_boot_ns() - queue->held_ns <= BUSY_TRUSTED_NS + 2 * queue->round_trip_ns)
         return true;
-    return queue->is_contended && is_no_reentry(waiter) && !was_store_asked(waiter);
+    return queue->is_contended && is_reentry_ruled_out(waiter) && !had_time_to_reply(waiter);
 }
 
 /* Returns PAWL_EBUSY only if the lock was busy and the store still replies. */
@@ -357,7 +357,7 @@ static void on_wait_timeout(struct pawli_timer *timer)
         pawli_list_remove(&waiter->overdue_link); /* a slow login can postpone the time again */
         pawli_list_append(&queue->overdue, &waiter->overdue_link);
         pawli_loop_timer_set(queue->client->loop, timer, waiter->hold->attempt_until_ns);
-        schedule(queue);
+        schedule_queue_timer(queue);
         return;
     }
     result = timeout_result(waiter, &detail);
@@ -375,7 +375,7 @@ static void on_timeout_near(struct pawli_timer *timer)
     waiter->queue->n_near_timeout++;
     timer->fire = on_wait_timeout;
     pawli_loop_timer_set(waiter->queue->client->loop, timer, waiter->hold->deadline_ns);
-    schedule(waiter->queue);
+    schedule_queue_timer(waiter->queue);
 }
 
 /* ---- Admission ---- */
@@ -421,7 +421,7 @@ static void on_queue_timer(struct pawli_timer *timer)
     }
     if (next_probe_ns(queue) <= pawli_boot_ns())
         send_probe(queue);
-    schedule(queue);
+    schedule_queue_timer(queue);
     queue_unref(queue);
 }
 
@@ -509,7 +509,7 @@ int pawli_admission_defer(struct pawl_client *client, struct pawli_admission *wa
     queue->n_deferred_writers += waiter->hold->mode == PAWL_MODE_EXCLUSIVE;
     queue->has_new_owner |= waiter->may_reenter;
     queue->has_imported_owner |= waiter->has_imported_owner;
-    schedule(queue);
+    schedule_queue_timer(queue);
     return 0;
 }
 
@@ -536,21 +536,21 @@ void pawli_admission_set_blocked(struct pawli_admission *waiter)
     waiter->queue->is_contended = true;
     record_busy(waiter->queue);
     waiter->queue->seems_slow = waiter->queue->busy_ns - waiter->admitted_ns > PAWLI_STALLED_NS;
-    schedule(waiter->queue);
+    schedule_queue_timer(waiter->queue);
 }
 
 bool pawli_admission_timed_out_busy(const struct pawli_admission *waiter)
 {
     const struct pawli_hold *hold = waiter->hold;
     const char *detail;
+    int64_t timeout_ns;
 
     if (waiter->state != PAWLI_ADMISSION_IN_STORE)
         return false;
     if (waiter->admitted_ns == waiter->arrived_ns && waiter->queue->n_deferred == 0) /* no crowd */
         return false;
-    return pawli_boot_ns() >=
-               MAX(hold->deadline_ns, waiter->is_blocked ? 0 : hold->attempt_until_ns) &&
-           timeout_result(waiter, &detail) == PAWL_EBUSY;
+    timeout_ns = MAX(hold->deadline_ns, waiter->is_blocked ? 0 : hold->attempt_until_ns);
+    return pawli_boot_ns() >= timeout_ns && timeout_result(waiter, &detail) == PAWL_EBUSY;
 }
 
 static void record_give_up(struct pawli_local_queue *queue, const struct pawli_admission *waiter)
@@ -599,7 +599,7 @@ void pawli_admission_withdraw(struct pawli_admission *waiter)
     if (waiter->state == PAWLI_ADMISSION_NONE)
         return;
     unlink_waiter(waiter);
-    schedule(waiter->queue);
+    schedule_queue_timer(waiter->queue);
     queue_unref(waiter->queue);
 }
 
@@ -610,7 +610,7 @@ void pawli_admission_admit_owner(struct pawl_client *client, const struct pawli_
     if (queue == NULL)
         return;
     mark_waiters_of(queue, granted->owner);
-    schedule(queue);
+    schedule_queue_timer(queue);
 }
 
 bool pawli_admission_makes_progress(const struct pawli_admission *waiter)

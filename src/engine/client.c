@@ -116,13 +116,15 @@ void pawli_client_await_start(struct pawl_client *client)
 static void record_start_error(struct pawl_client *client)
 {
     const struct pawl_client_options *opts = &client->opts;
+    int64_t half_connect_ns = opts->connect_timeout_ms / 2 * PAWLI_NS_PER_MS;
+    int64_t half_command_ns = opts->command_timeout_ms / 2 * PAWLI_NS_PER_MS;
+    bool first_was_timeout;
 
     if (client->first_error_ns == 0)
         client->first_error_ns = pawli_boot_ns();
+    first_was_timeout = client->first_error_ns - client->opened_ns >= half_connect_ns;
     client->may_be_slow =
-        client->first_error_ns - client->opened_ns >=
-            opts->connect_timeout_ms / 2 * PAWLI_NS_PER_MS &&
-        pawli_boot_ns() - client->first_error_ns < opts->command_timeout_ms / 2 * PAWLI_NS_PER_MS;
+        first_was_timeout && pawli_boot_ns() - client->first_error_ns < half_command_ns;
 }
 
 /* ---- Events of the store and the loop ---- */
@@ -175,7 +177,7 @@ static void on_login_progress(void *arg, int64_t began_ns)
 static void on_store_revalidate(void *arg, const char *doubt, int64_t clock_step_ms)
 {
     if (doubt != NULL)
-        pawli_leases_doubt(arg, doubt);
+        pawli_leases_mark_unconfirmed(arg, doubt);
     pawli_leases_step(arg, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REVALIDATE,
                                                            .clock_step_ms = clock_step_ms });
 }
@@ -284,7 +286,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
 
 static void close_store(struct pawl_client *client)
 {
-    pawli_handles_abandon(client);
+    pawli_handles_detach_remaining(client);
     pawli_leases_drop(client);
     client->stopped = true;
     pawli_loop_on_flush(client->loop, NULL, NULL);

@@ -107,7 +107,7 @@ struct pawl_client {
 
     /* Loop only. */
     struct pawli_store *store;
-    struct pawl_client_options store_opts; /* see fit_timeout() in lease.c */
+    struct pawl_client_options store_opts; /* see adapt_command_timeout() in lease.c */
     int64_t opened_ns;                     /* these three: see record_start_error() in client.c */
     int64_t first_error_ns;
     bool may_be_slow;

@@ -50,7 +50,7 @@ void pawli_handle_unref(struct pawl_lock *lock)
     if (atomic_fetch_sub_explicit(&lock->refs, 1, memory_order_acq_rel) != 1)
         return;
     pawli_wakeup_close(atomic_load(&lock->wakeup));
-    free(lock->refusal.detail);
+    free(lock->failure.detail);
     free(lock->multi_key.fsm);
     for (size_t i = 0; i < lock->n_parts; i++)
         pawli_part_unref(lock->parts[i]);
@@ -83,6 +83,7 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
 {
     struct pawl_lock *lock = part->handle;
     bool at_risk = event == PAWL_EVENT_AT_RISK;
+    bool was_lock_at_risk = lock->n_at_risk > 0;
 
     /* A multi-key acquire may still abandon this name. Its holder would then get the event of a
      * grant that it never had, and would miss a later loss. So the event waits in the part. */
@@ -104,7 +105,8 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
         /* A part that joined its lease after PAWL_EVENT_AT_RISK still gets PAWL_EVENT_RECOVERED. It
          * was never counted as at risk, so only a change of the part's own state counts. */
         part->at_risk = at_risk;
-        if (at_risk ? ++lock->n_at_risk == 1 : --lock->n_at_risk == 0)
+        lock->n_at_risk = at_risk ? lock->n_at_risk + 1 : lock->n_at_risk - 1;
+        if ((lock->n_at_risk > 0) != was_lock_at_risk)
             pawli_events_add(&lock->events, event, result);
     }
 }
@@ -146,8 +148,8 @@ static void finish_close_if_drained(struct pawl_client *client)
 static void report_release(struct pawl_lock *lock, int result, const char *detail)
 {
     (void)pawli_operation_finish(&lock->release_op, result, detail);
-    if (lock->refusal.result != 0)
-        (void)pawli_operation_finish(&lock->acquire_op, lock->refusal.result, lock->refusal.detail);
+    if (lock->failure.result != 0)
+        (void)pawli_operation_finish(&lock->acquire_op, lock->failure.result, lock->failure.detail);
 }
 
 /* The release of a lock ends with that of its last part. A loss outranks any other result. */
@@ -162,7 +164,7 @@ static void end_release(struct pawli_part *part, int result)
         return;
     pawli_loop_timer_clear(lock->client->loop, &lock->release.timer);
     report_release(lock, lock->release.result, part->release.detail);
-    if (lock->refusal.result != 0)
+    if (lock->failure.result != 0)
         pawli_operation_unref(&lock->acquire_op);
     pawli_operation_unref(&lock->release_op);
 }
@@ -334,7 +336,7 @@ static void start_release(struct pawli_task *task)
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, release_op.start);
     struct pawl_client *client = lock->client;
     bool caller_waiting =
-        lock->release_op.blocking || lock->release_op.deliver != NULL || lock->refusal.result != 0;
+        lock->release_op.blocking || lock->release_op.deliver != NULL || lock->failure.result != 0;
 
     pawli_handle_ref(lock);
     if (caller_waiting) {
@@ -384,7 +386,7 @@ struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool det
 }
 
 /* Starts a release or detach that the user did not call. Returns false if one had started. */
-static bool end_hold(struct pawl_lock *lock, bool detach)
+static bool release_or_detach(struct pawl_lock *lock, bool detach)
 {
     struct pawli_operation *op = pawli_handle_release_op(lock, detach);
 
@@ -413,7 +415,7 @@ static int start_detach_alone(struct pawli_operation *op)
         pawli_operation_end(op, PAWL_ENOTSUP,
                             "the hold is shared with a handle that was detached without text");
     else
-        pawli_operation_end(op, end_hold(lock, true) ? 0 : PAWL_ECLOSED, NULL);
+        pawli_operation_end(op, release_or_detach(lock, true) ? 0 : PAWL_ECLOSED, NULL);
     return 0;
 }
 
@@ -530,12 +532,12 @@ static int accept_grant(struct pawli_part *part, const struct pawli_grant *grant
 /* A multi-key acquire has failed after it got some of its names. If the caller got the error now,
  * its next try could find those names still locked by this handle. So the result is delayed until
  * they are released. */
-static void refuse_after_release(struct pawl_lock *lock, int result, const char *detail)
+static void fail_after_release(struct pawl_lock *lock, int result, const char *detail)
 {
-    lock->refusal.result = result;
-    lock->refusal.detail = detail != NULL ? strdup(detail) : NULL;
+    lock->failure.result = result;
+    lock->failure.detail = detail != NULL ? strdup(detail) : NULL;
     lock->acquire_op.deadline_ns = pawli_after_ns(lock->client->opts.release_timeout_ms);
-    (void)end_hold(lock, false);
+    (void)release_or_detach(lock, false);
 }
 
 /* Ends the part's wait, if it has one. Its result no longer concerns the handle. */
@@ -566,11 +568,11 @@ static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
     }
     count_acquire(lock, result);
     if (result != 0 && lock->n_granted > 0 && !atomic_load(&lock->released)) {
-        refuse_after_release(lock, result, detail);
+        fail_after_release(lock, result, detail);
         return;
     }
     if (!pawli_operation_finish(&lock->acquire_op, result, detail) && result == 0)
-        (void)end_hold(lock, false); /* the caller canceled or timed out */
+        (void)release_or_detach(lock, false); /* the caller canceled or timed out */
     pawli_operation_unref(&lock->acquire_op);
 }
 
@@ -589,7 +591,7 @@ static void set_attempt_time(const struct pawl_client *client, struct pawli_hold
     set_attempt_end(hold, from_ns + pawli_client_request_ms(client) * PAWLI_NS_PER_MS);
 }
 
-int64_t pawli_part_result_by_ns(const struct pawli_part *part)
+int64_t pawli_part_result_deadline_ns(const struct pawli_part *part)
 {
     return MAX(part->hold.deadline_ns, part->hold.attempt_until_ns);
 }
@@ -607,7 +609,7 @@ void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns)
         if (is_pending(part) && began_ns < part->hold.search_until_ns &&
             until_ns > part->hold.attempt_until_ns) {
             set_attempt_end(&part->hold, until_ns);
-            part->handle->acquire_op.deadline_ns = pawli_part_result_by_ns(part);
+            part->handle->acquire_op.deadline_ns = pawli_part_result_deadline_ns(part);
         }
     }
 }
@@ -795,7 +797,7 @@ void pawli_part_request(struct pawli_part *part)
     if (part->admission.state != PAWLI_ADMISSION_ADMITTED) {
         part->hold.started_ns = pawli_boot_ns();
         set_attempt_time(part->client, &part->hold, part->hold.started_ns);
-        part->handle->acquire_op.deadline_ns = pawli_part_result_by_ns(part);
+        part->handle->acquire_op.deadline_ns = pawli_part_result_deadline_ns(part);
     }
     acquire_part(part);
 }
@@ -1034,7 +1036,7 @@ static void detach_for_close(struct pawl_lock *lock)
                       "lock %s is still held at shutdown and is left to expire",
                       pawli_printable(held->text, held->len, name));
     }
-    (void)end_hold(lock, true);
+    (void)release_or_detach(lock, true);
 }
 
 /* Releases or detaches all handles that share the lease of a granted hold. */
@@ -1052,7 +1054,7 @@ static void end_for_close(struct pawli_part *part)
         if (part->client->detach_at_close)
             detach_for_close(pawli_part_at(link)->handle);
         else
-            (void)end_hold(pawli_part_at(link)->handle, false);
+            (void)release_or_detach(pawli_part_at(link)->handle, false);
     }
     pawli_part_unref(part);
 }
@@ -1083,14 +1085,14 @@ void pawli_handles_drain(struct pawl_client *client)
     finish_close_if_drained(client);
 }
 
-static void abandon_hold(struct pawli_part *part)
+static void detach_hold(struct pawli_part *part)
 {
     part->detached = true;
     pawli_part_release_hold(part, 0);
 }
 
-void pawli_handles_abandon(struct pawl_client *client)
+void pawli_handles_detach_remaining(struct pawl_client *client)
 {
     pawli_loop_timer_clear(client->loop, &client->close_timer);
-    for_each_active(client, abandon_hold);
+    for_each_active(client, detach_hold);
 }

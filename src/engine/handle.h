@@ -55,7 +55,7 @@ struct pawl_lock {
     struct {
         int result; /* of an acquire that waits until its granted parts are released, or 0 */
         char *detail;
-    } refusal;
+    } failure;
 
     size_t n_parts;
     struct pawli_part *parts[]; /* sorted by name. An abandoned part is replaced. */
@@ -68,7 +68,7 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
 struct pawl_lock *pawli_handle_ref(struct pawl_lock *lock);
 void pawli_handle_unref(struct pawl_lock *lock);
 /* The latest time at which the acquire of this part has its result, or PAWLI_NEVER. */
-int64_t pawli_part_result_by_ns(const struct pawli_part *part);
+int64_t pawli_part_result_deadline_ns(const struct pawli_part *part);
 
 /* Prepares release_op for the caller to run or post. Returns NULL if the handle was already
  * released or detached. */
@@ -89,6 +89,6 @@ void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns)
 /* Cancels all acquires, releases or detaches all handles, and then finishes client->close_op. */
 void pawli_handles_drain(struct pawl_client *client);
 /* Detaches the holds that are still granted, so that the store can be closed. */
-void pawli_handles_abandon(struct pawl_client *client);
+void pawli_handles_detach_remaining(struct pawl_client *client);
 
 #endif

@@ -69,8 +69,8 @@ static void check_pending(const struct pawli_part *part)
 static void check_acquiring(const struct pawli_part *part)
 {
     check_pending(part);
-    PAWL_INVARIANT(
-        3, fires_by(pawli_loop_next_timer_ns(part->client->loop), pawli_part_result_by_ns(part)));
+    PAWL_INVARIANT(3, fires_by(pawli_loop_next_timer_ns(part->client->loop),
+                               pawli_part_result_deadline_ns(part)));
     PAWL_INVARIANT(10, !part->client->draining);
 }
 
@@ -81,7 +81,7 @@ static void check_deferred(const struct pawli_part *part)
     check_pending(part);
     PAWL_INVARIANT(11, waiter->state == PAWLI_ADMISSION_DEFERRED);
     PAWL_INVARIANT(11, pawli_timer_is_set(&waiter->timer));
-    PAWL_INVARIANT(11, fires_by(waiter->timer.at_ns, pawli_part_result_by_ns(part)));
+    PAWL_INVARIANT(11, fires_by(waiter->timer.at_ns, pawli_part_result_deadline_ns(part)));
     PAWL_INVARIANT(12, pawli_admission_makes_progress(waiter));
     PAWL_INVARIANT(13, !part->hold.try_once);
     PAWL_INVARIANT(13, waiter->is_reentering || pawli_lease_find(part) == NULL);

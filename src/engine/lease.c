@@ -35,7 +35,7 @@
 #define COSTLY_RENEWAL_GRID_DIVISOR 30
 /* The store learns of nested parts only if they last this long, so a short one costs no request. */
 #define COUNT_DELAY_MS 50
-#define FITTED_TIMEOUT_MIN_MS 1000
+#define ADAPTED_TIMEOUT_MIN_MS 1000
 #define DURATION_TEXT_LEN 24
 #define FROZEN "this machine was frozen, or its clock has jumped"
 
@@ -235,8 +235,8 @@ static void publish_state(struct pawli_lease *lease)
 
     STORE_RELAXED(lease->failing, fsm->renewing || fsm->last_failure != 0);
     STORE_RELAXED(lease->auto_renew, fsm->renew_on);
-    STORE_RELAXED(lease->freeze_threshold_ns, pawli_jump_ns(fsm->lease_ms));
-    STORE_RELAXED(lease->max_end_ns, fsm->max_end_ns);
+    STORE_RELAXED(lease->freeze_threshold_ns, pawli_freeze_threshold_ns(fsm->lease_ms));
+    STORE_RELAXED(lease->max_hold_end_ns, fsm->max_hold_end_ns);
     /* pawl_lock_fd() stores its descriptor and then reads this flag. The loop stores the flag and
      * then reads the descriptor. With sequential consistency at least one sees the other's write,
      * so the descriptor is signaled. */
@@ -269,17 +269,18 @@ static int64_t align_renewal_ns(const struct pawli_lease *lease, int64_t wake_ns
         return wake_ns;
     grid_ns = renewal_grid_ns(lease);
     aligned_ns = (wake_ns / grid_ns + 1) * grid_ns;
-    return aligned_ns < fsm->valid_until_ns && aligned_ns < fsm->max_end_ns ? aligned_ns : wake_ns;
+    return aligned_ns < fsm->valid_until_ns && aligned_ns < fsm->max_hold_end_ns ? aligned_ns
+                                                                                 : wake_ns;
 }
 
 /* If a connection dies silently, a short lease would end before the default command timeout
  * replaces it. Replies that take half of a lease cannot keep it anyway, so that is the timeout. The
  * longest lease decides, because on a slow store a needless reconnect could lose it. */
-static void fit_timeout(const struct pawli_lease *lease)
+static void adapt_command_timeout(const struct pawli_lease *lease)
 {
     struct pawl_client *client = lease->client;
     bool is_alone = client->leases.next == client->leases.prev;
-    int64_t least_ms = is_alone ? FITTED_TIMEOUT_MIN_MS : client->store_opts.command_timeout_ms;
+    int64_t least_ms = is_alone ? ADAPTED_TIMEOUT_MIN_MS : client->store_opts.command_timeout_ms;
     int64_t needed_ms = MAX(lease->fsm.lease_ms / 2, 2 * lease->round_trip_ns / PAWLI_NS_PER_MS);
 
     if (client->is_default.command_timeout)
@@ -305,7 +306,7 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         lost = record_loss(lease, effects.result);
     publish_state(lease);
     if (lease->fsm.state == PAWLI_LEASE_HELD && lease->fsm.renew_on)
-        fit_timeout(lease);
+        adapt_command_timeout(lease);
     if (effects.renew)
         pawli_list_append(&client->renewals_due, &lease->due_link);
     if (effects.notify_at_risk)
@@ -345,7 +346,7 @@ void pawli_lease_lose(struct pawli_part *part, int reason)
         handle_loss(part, record_loss(lease, reason));
 }
 
-void pawli_leases_doubt(struct pawl_client *client, const char *reason)
+void pawli_leases_mark_unconfirmed(struct pawl_client *client, const char *reason)
 {
     FOR_EACH (struct pawli_lease, lease, &client->leases, link)
         atomic_store(&lease->doubt, reason);
@@ -376,7 +377,7 @@ static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
 {
     const struct pawl_client *client = lease->client;
     int64_t previous_ns = LOAD_RELAXED(lease->clock_offset_ns);
-    int64_t offset_ns = pawli_freeze_difference_ns(&client->freeze, sent_ns);
+    int64_t offset_ns = pawli_freeze_offset_at_ns(&client->freeze, sent_ns);
 
     STORE_RELAXED(lease->clock_offset_ns, offset_ns);
     lease->round_trip_ns = pawli_boot_ns() - sent_ns;
@@ -641,7 +642,7 @@ static bool can_share_hold(const struct pawli_part *part)
     return part->hold.min_hold_ms == 0 && (part->hold.flags & PAWL_NO_RENEW) == 0;
 }
 
-static bool covers(const struct pawli_part *outer, const struct pawli_part *part)
+static bool can_nest_in(const struct pawli_part *outer, const struct pawli_part *part)
 {
     return outer->hold.mode == part->hold.mode && outer->hold.limit == part->hold.limit &&
            outer->requested_ms >= part->requested_ms && can_share_hold(outer);
@@ -654,7 +655,7 @@ bool pawli_lease_nest(struct pawli_part *part)
     if (lease == NULL || !can_share_hold(part) || !is_healthy(lease))
         return false;
     FOR_EACH (struct pawli_part, outer, &lease->parts, lease_link) {
-        if (!covers(outer, part))
+        if (!can_nest_in(outer, part))
             continue;
         part->stored = pawli_part_ref(outer->stored);
         /* The store may have rounded the outer part's lease up to its minimum. The same would apply
@@ -753,7 +754,7 @@ static void wake_loop(struct pawli_lease *lease)
         pawli_client_post(lease->client, &lease_ref(lease)->wake);
 }
 
-static int expire(struct pawli_lease *lease)
+static int record_expiry(struct pawli_lease *lease)
 {
     int reason = LOAD_RELAXED(lease->failing) ? PAWL_ELOST_UNREACHABLE : PAWL_ELOST_EXPIRED;
 
@@ -800,7 +801,7 @@ int pawli_lease_check(struct pawli_lease *lease)
     if (lost != 0)
         return lost;
     if (remaining_ns(lease, &freeze_ns) <= 0)
-        return expire(lease);
+        return record_expiry(lease);
     doubt = freeze_ns > 0 ? FROZEN : atomic_load(&lease->doubt);
     if (will_renew(lease) && doubt != NULL) {
         atomic_store(&lease->doubt, doubt);

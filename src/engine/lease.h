@@ -86,7 +86,7 @@ struct pawli_lease {
     /* Read by pawl_lock_check() on any thread, without a mutex. */
     _Atomic int64_t valid_until_ns;
     _Atomic int64_t unstepped_until_ns; /* valid_until_ns, ignoring steps of the store's clock */
-    _Atomic int64_t max_end_ns;
+    _Atomic int64_t max_hold_end_ns;
     _Atomic int64_t clock_offset_ns;     /* REALTIME - BOOTTIME at the last confirmation */
     _Atomic int64_t freeze_threshold_ns; /* more growth of that offset means a VM freeze */
     _Atomic int lost;                    /* 0 or PAWL_ELOST_*; the first thread to notice sets it */
@@ -171,7 +171,7 @@ void pawli_part_release_hold(struct pawli_part *part, int lost);
 
 void pawli_leases_send_renewals(struct pawl_client *client);
 /* Makes all leases report PAWL_EUNCONFIRMED until they are renewed. @reason must be static. */
-void pawli_leases_doubt(struct pawl_client *client, const char *reason);
+void pawli_leases_mark_unconfirmed(struct pawl_client *client, const char *reason);
 /* Passes PAWLI_LEASE_UP or PAWLI_LEASE_REVALIDATE to all leases. */
 void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event event);
 /* Ends all leases without notifying their parts. */

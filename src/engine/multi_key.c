@@ -36,8 +36,9 @@ static enum pawli_name_state state_of(const struct pawli_part *part)
 static int count_waiters(const struct pawli_part *part)
 {
     int n_waiters = pawli_admission_count_waiters(part->client, part->hold.name);
+    bool bypasses_waiters = n_waiters > 0 && part->lease == NULL && pawli_lease_find(part) != NULL;
 
-    return n_waiters > 0 && part->lease == NULL && pawli_lease_find(part) != NULL ? 0 : n_waiters;
+    return bypasses_waiters ? 0 : n_waiters;
 }
 
 static struct pawli_multi_key_action decide(struct pawl_lock *lock)

@@ -26,7 +26,7 @@ static void schedule_attempt(struct pawli_hosts *hosts, int64_t delay_ns)
     pawli_loop_timer_set(hosts->all[0].dialer.loop, &hosts->timer, pawli_boot_ns() + delay_ns);
 }
 
-static void advance(struct pawli_hosts *hosts)
+static void select_next_host(struct pawli_hosts *hosts)
 {
     hosts->current = (hosts->current + 1) % hosts->n_hosts;
 }
@@ -45,7 +45,7 @@ static void log_failure(struct pawli_host *host)
 }
 
 /* Among errors of one rank, that of a server explains more than a refused connection. */
-static int usefulness(const struct pawli_host *host)
+static int error_usefulness(const struct pawli_host *host)
 {
     return 2 * pawli_dialer_error_rank(host->dialer.error) + host->was_reached;
 }
@@ -55,7 +55,7 @@ static void fail_round(struct pawli_hosts *hosts, struct pawli_host *last)
     struct pawli_host *best = last;
 
     for (size_t i = 0; i < hosts->n_hosts; i++)
-        if (usefulness(&hosts->all[i]) > usefulness(best))
+        if (error_usefulness(&hosts->all[i]) > error_usefulness(best))
             best = &hosts->all[i];
     if (best->dialer.error == PAWL_ENOTPRIMARY)
         log_failure(best);
@@ -78,7 +78,7 @@ static void on_dialed(struct pawli_dialer *dialer, int code)
     }
     if (code != PAWL_ENOTPRIMARY) /* a standby is normal while another host is the primary */
         log_failure(host);
-    advance(hosts);
+    select_next_host(hosts);
     if (++hosts->n_failed < hosts->n_hosts)
         schedule_attempt(hosts, 0);
     else
@@ -161,7 +161,7 @@ void pawli_hosts_lost(struct pawli_hosts *hosts, const char *detail, bool skips_
     (void)snprintf(line, sizeof line, "connection lost: %s", detail);
     hosts->log(hosts->log_arg, PAWL_LOG_WARN, line);
     if (skips_host)
-        advance(hosts);
+        select_next_host(hosts);
     schedule_attempt(hosts, pawli_backoff_next_ns(&hosts->backoff));
 }
 

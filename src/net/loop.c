@@ -27,7 +27,7 @@ struct pawli_loop {
     void *flush_arg;
     void (*on_post)(void *arg);
     void *on_post_arg;
-    struct pawli_mutex mu; /* guards the members below */
+    struct pawli_mutex mutex; /* guards the members below */
     struct pawli_list tasks;
     bool asleep;         /* blocked in the poller; signal the wakeup */
     bool wake_requested; /* pawli_loop_wake() was called in this iteration */
@@ -39,10 +39,10 @@ static void wake_ready(struct pawli_watch *watch, unsigned what)
     struct pawli_loop *loop = watch->loop;
 
     (void)what;
-    pawli_mutex_lock(&loop->mu);
+    pawli_mutex_lock(&loop->mutex);
     pawli_wakeup_clear(loop->wakeup);
     loop->wake_signaled = false;
-    pawli_mutex_unlock(&loop->mu);
+    pawli_mutex_unlock(&loop->mutex);
 }
 
 int pawli_loop_new(struct pawli_loop **ret_loop)
@@ -52,7 +52,7 @@ int pawli_loop_new(struct pawli_loop **ret_loop)
 
     if (loop == NULL)
         return PAWL_ENOMEM;
-    loop->mu = (struct pawli_mutex)PAWLI_MUTEX_INIT;
+    loop->mutex = (struct pawli_mutex)PAWLI_MUTEX_INIT;
     loop->wakeup = PAWLI_NO_WAKEUP;
     loop->wake_watch.ready = wake_ready;
     pawli_list_init(&loop->tasks);
@@ -77,7 +77,7 @@ void pawli_loop_free(struct pawli_loop *loop)
     pawli_wakeup_close(loop->wakeup);
     free(loop->fds);
     free(loop->watches);
-    pawli_mutex_destroy(&loop->mu);
+    pawli_mutex_destroy(&loop->mutex);
     free(loop);
 }
 
@@ -172,36 +172,36 @@ static void wake_locked(struct pawli_loop *loop)
 
 void pawli_loop_post(struct pawli_loop *loop, struct pawli_task *task)
 {
-    pawli_mutex_lock(&loop->mu);
+    pawli_mutex_lock(&loop->mutex);
     pawli_list_append(&loop->tasks, &task->link);
     wake_locked(loop);
-    pawli_mutex_unlock(&loop->mu);
+    pawli_mutex_unlock(&loop->mutex);
     if (loop->on_post != NULL)
         loop->on_post(loop->on_post_arg);
 }
 
 void pawli_loop_cancel(struct pawli_loop *loop, struct pawli_task *task)
 {
-    pawli_mutex_lock(&loop->mu);
+    pawli_mutex_lock(&loop->mutex);
     pawli_list_remove(&task->link);
-    pawli_mutex_unlock(&loop->mu);
+    pawli_mutex_unlock(&loop->mutex);
 }
 
 void pawli_loop_wake(struct pawli_loop *loop)
 {
-    pawli_mutex_lock(&loop->mu);
+    pawli_mutex_lock(&loop->mutex);
     loop->wake_requested = true;
     wake_locked(loop);
-    pawli_mutex_unlock(&loop->mu);
+    pawli_mutex_unlock(&loop->mutex);
 }
 
 bool pawli_loop_has_tasks(struct pawli_loop *loop)
 {
     bool has;
 
-    pawli_mutex_lock(&loop->mu);
+    pawli_mutex_lock(&loop->mutex);
     has = !pawli_list_empty(&loop->tasks);
-    pawli_mutex_unlock(&loop->mu);
+    pawli_mutex_unlock(&loop->mutex);
     return has;
 }
 
@@ -219,9 +219,9 @@ void pawli_loop_on_post(struct pawli_loop *loop, void (*posted)(void *arg), void
 
 static bool prepare_to_block(struct pawli_loop *loop)
 {
-    pawli_mutex_lock(&loop->mu);
+    pawli_mutex_lock(&loop->mutex);
     loop->asleep = pawli_list_empty(&loop->tasks) && !loop->wake_requested;
-    pawli_mutex_unlock(&loop->mu);
+    pawli_mutex_unlock(&loop->mutex);
     return loop->asleep;
 }
 
@@ -246,11 +246,11 @@ static void run_tasks(struct pawli_loop *loop)
     struct pawli_list *node;
 
     pawli_list_init(&tasks);
-    pawli_mutex_lock(&loop->mu);
+    pawli_mutex_lock(&loop->mutex);
     loop->asleep = false;
     loop->wake_requested = false;
     pawli_list_splice(&tasks, &loop->tasks);
-    pawli_mutex_unlock(&loop->mu);
+    pawli_mutex_unlock(&loop->mutex);
     for (size_t count = 1; (node = pawli_list_pop(&tasks)) != NULL; count++) {
         struct pawli_task *task = PAWLI_CONTAINER(node, struct pawli_task, link);
 

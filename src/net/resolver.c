@@ -16,8 +16,8 @@
 #include "util/list.h"
 
 struct pawli_resolve {
-    atomic_int refs;       /* the owner's and the helper thread's */
-    struct pawli_mutex mu; /* guards finished and result until completed is set */
+    atomic_int refs;          /* the owner's and the helper thread's */
+    struct pawli_mutex mutex; /* guards finished and result until completed is set */
     struct pawli_wakeup finished;
     struct pawli_lookup result;
     struct pawli_watch watch;
@@ -35,7 +35,7 @@ static void resolve_unref(struct pawli_resolve *resolve)
         return;
     free(resolve->result.addresses);
     pawli_wakeup_close(resolve->finished);
-    pawli_mutex_destroy(&resolve->mu);
+    pawli_mutex_destroy(&resolve->mutex);
     free(resolve);
 }
 
@@ -47,10 +47,10 @@ static void *lookup_thread(void *arg)
     pawli_dns_enter();
     pawli_address_lookup(resolve->host, resolve->port, false, &result);
     pawli_dns_leave();
-    pawli_mutex_lock(&resolve->mu);
+    pawli_mutex_lock(&resolve->mutex);
     resolve->result = result;
     pawli_wakeup_signal(resolve->finished); /* under the mutex: the loop closes it */
-    pawli_mutex_unlock(&resolve->mu);
+    pawli_mutex_unlock(&resolve->mutex);
     resolve_unref(resolve);
     return NULL;
 }
@@ -81,11 +81,11 @@ static void on_lookup_done(struct pawli_watch *watch, unsigned what)
 
     (void)what;
     pawli_loop_unwatch(watch);
-    pawli_mutex_lock(&resolve->mu);
+    pawli_mutex_lock(&resolve->mutex);
     /* Close it now, so that a process at its descriptor limit can open the socket. */
     pawli_wakeup_close(resolve->finished);
     resolve->finished = PAWLI_NO_WAKEUP;
-    pawli_mutex_unlock(&resolve->mu);
+    pawli_mutex_unlock(&resolve->mutex);
     resolve->completed = true;
     resolve->done(resolve->arg);
 }
@@ -99,7 +99,7 @@ int pawli_resolve_start(struct pawli_loop *loop, const char *host, uint16_t port
     if (resolve == NULL)
         return PAWL_ENOMEM;
     *resolve = (struct pawli_resolve){ .refs = 1,
-                                       .mu = PAWLI_MUTEX_INIT,
+                                       .mutex = PAWLI_MUTEX_INIT,
                                        .finished = PAWLI_NO_WAKEUP,
                                        .watch.ready = on_lookup_done,
                                        .done = done,

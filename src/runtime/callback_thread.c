@@ -22,7 +22,7 @@
 
 void pawli_callback_thread_init(struct pawli_callback_thread *thread, const char *name)
 {
-    *thread = (struct pawli_callback_thread){ .name = name, .mu = PAWLI_MUTEX_INIT };
+    *thread = (struct pawli_callback_thread){ .name = name, .mutex = PAWLI_MUTEX_INIT };
     pawli_cond_init(&thread->changed);
     pawli_list_init(&thread->tasks);
 }
@@ -32,24 +32,24 @@ static void *thread_main(void *arg)
     struct pawli_callback_thread *thread = arg;
 
     pawli_thread_set_name(thread->name);
-    pawli_mutex_lock(&thread->mu);
+    pawli_mutex_lock(&thread->mutex);
     while (!thread->stopped || !pawli_list_empty(&thread->tasks)) {
         struct pawli_task *task = PAWLI_LIST_POP(&thread->tasks, struct pawli_task, link);
 
         if (task == NULL) {
-            pawli_cond_wait(&thread->changed, &thread->mu, PAWLI_NEVER);
+            pawli_cond_wait(&thread->changed, &thread->mutex, PAWLI_NEVER);
             continue;
         }
         thread->current = task;
-        pawli_mutex_unlock(&thread->mu);
+        pawli_mutex_unlock(&thread->mutex);
         task->run(task);
         if (pawli_forked(thread->generation))
             return NULL; /* the callback forked, and this ends the child */
-        pawli_mutex_lock(&thread->mu);
+        pawli_mutex_lock(&thread->mutex);
         thread->current = NULL;
         pawli_cond_broadcast(&thread->changed);
     }
-    pawli_mutex_unlock(&thread->mu);
+    pawli_mutex_unlock(&thread->mutex);
     return NULL;
 }
 
@@ -57,23 +57,23 @@ int pawli_callback_thread_start(struct pawli_callback_thread *thread)
 {
     int rc = 0;
 
-    pawli_mutex_lock(&thread->mu);
+    pawli_mutex_lock(&thread->mutex);
     if (!thread->running && !thread->stopped) {
         rc = pawli_fork_watch(&thread->generation);
         if (rc == 0)
             rc = pawli_thread_start(thread_main, thread, &thread->thread);
         thread->running = rc == 0;
     }
-    pawli_mutex_unlock(&thread->mu);
+    pawli_mutex_unlock(&thread->mutex);
     return rc;
 }
 
 void pawli_callback_thread_stop(struct pawli_callback_thread *thread)
 {
-    pawli_mutex_lock(&thread->mu);
+    pawli_mutex_lock(&thread->mutex);
     thread->stopped = true; /* running no longer changes */
     pawli_cond_broadcast(&thread->changed);
-    pawli_mutex_unlock(&thread->mu);
+    pawli_mutex_unlock(&thread->mutex);
     if (thread->running)
         pawli_thread_join(thread->thread);
 }
@@ -81,7 +81,7 @@ void pawli_callback_thread_stop(struct pawli_callback_thread *thread)
 void pawli_callback_thread_destroy(struct pawli_callback_thread *thread)
 {
     pawli_cond_destroy(&thread->changed);
-    pawli_mutex_destroy(&thread->mu);
+    pawli_mutex_destroy(&thread->mutex);
 }
 
 /* Requires the mutex. */
@@ -108,14 +108,14 @@ static void deliver_event(struct pawli_task *task)
     bool due;
     int result;
 
-    pawli_mutex_lock(&events->thread->mu);
+    pawli_mutex_lock(&events->thread->mutex);
     due = events->open && events->pending != 0;
     while (due && (events->pending & 1u << event) == 0)
         event++;
     result = events->results[event];
     events->pending &= ~(1u << event);
     schedule_delivery(events);
-    pawli_mutex_unlock(&events->thread->mu);
+    pawli_mutex_unlock(&events->thread->mutex);
     if (due)
         events->cb(events->arg, events->lock, event, result); /* may free events */
 }
@@ -126,24 +126,24 @@ void pawli_events_add(struct pawli_events *events, enum pawl_event event, int re
 
     if (events->cb == NULL)
         return;
-    pawli_mutex_lock(&events->thread->mu);
+    pawli_mutex_lock(&events->thread->mutex);
     events->results[event] = result;
     events->pending |= 1u << event;
     if ((events->pending & opposites) == opposites)
         events->pending &= ~opposites;
     schedule_delivery(events);
-    pawli_mutex_unlock(&events->thread->mu);
+    pawli_mutex_unlock(&events->thread->mutex);
 }
 
 void pawli_events_open(struct pawli_events *events)
 {
     if (events->cb == NULL)
         return;
-    pawli_mutex_lock(&events->thread->mu);
+    pawli_mutex_lock(&events->thread->mutex);
     events->task.run = deliver_event;
     events->open = true;
     schedule_delivery(events);
-    pawli_mutex_unlock(&events->thread->mu);
+    pawli_mutex_unlock(&events->thread->mutex);
 }
 
 void pawli_events_close(struct pawli_events *events)
@@ -152,15 +152,15 @@ void pawli_events_close(struct pawli_events *events)
 
     if (events->cb == NULL)
         return;
-    pawli_mutex_lock(&thread->mu);
+    pawli_mutex_lock(&thread->mutex);
     events->open = false;
     pawli_list_remove(&events->task.link);
     while (thread->current == &events->task && !pawli_thread_is_current(thread->thread))
-        pawli_cond_wait(&thread->changed, &thread->mu, PAWLI_NEVER);
+        pawli_cond_wait(&thread->changed, &thread->mutex, PAWLI_NEVER);
     /* Called from its own callback. Another lock may reuse this address before that returns. */
     if (thread->current == &events->task)
         thread->current = NULL;
-    pawli_mutex_unlock(&thread->mu);
+    pawli_mutex_unlock(&thread->mutex);
 }
 
 /* ---- Log lines ---- */
@@ -208,7 +208,7 @@ void pawli_log(struct pawli_logger *logger, enum pawl_log_level level, enum pawl
     (void)vsnprintf(text, sizeof text, format, args);
     va_end(args);
     line = malloc(sizeof *line + strlen(text) + 1);
-    pawli_mutex_lock(&logger->thread.mu);
+    pawli_mutex_lock(&logger->thread.mutex);
     if (line == NULL || logger->n_queued >= max_lines || logger->thread.stopped) {
         logger->n_dropped++;
         free(line);
@@ -220,5 +220,5 @@ void pawli_log(struct pawli_logger *logger, enum pawl_log_level level, enum pawl
         logger->n_queued++;
         enqueue(&logger->thread, &line->task);
     }
-    pawli_mutex_unlock(&logger->thread.mu);
+    pawli_mutex_unlock(&logger->thread.mutex);
 }

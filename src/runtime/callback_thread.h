@@ -16,7 +16,7 @@ struct pawli_callback_thread {
     const char *name;
     struct pawli_thread thread;
     unsigned generation;       /* see pawli_fork_watch() */
-    struct pawli_mutex mu;     /* guards the members below */
+    struct pawli_mutex mutex;  /* guards the members below */
     struct pawli_cond changed; /* any of them */
     struct pawli_list tasks;
     const struct pawli_task *current;

@@ -19,7 +19,7 @@ void pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,
         .loop = loop,
         .is_idle = is_idle,
         .arg = arg,
-        .mu = PAWLI_MUTEX_INIT,
+        .mutex = PAWLI_MUTEX_INIT,
         .last_caller_ns = -PAWLI_PARK_NS,
         .last_dispatch_ns = -PAWLI_PARK_NS,
     };
@@ -31,7 +31,7 @@ void pawli_runner_destroy(struct pawli_runner *runner)
 {
     pawli_cond_destroy(&runner->iteration_done);
     pawli_cond_destroy(&runner->wakeup);
-    pawli_mutex_destroy(&runner->mu);
+    pawli_mutex_destroy(&runner->mutex);
 }
 
 /* True if the engine thread need not poll: either nothing is in flight, or a dispatcher is about to
@@ -59,7 +59,7 @@ static void park(struct pawli_runner *runner, int64_t now_ns, int64_t until_ns)
         until_ns = now_ns + PARK_SLICE_NS;
     runner->parked = true;
     runner->unpark_ns = until_ns;
-    pawli_cond_wait(&runner->wakeup, &runner->mu, until_ns);
+    pawli_cond_wait(&runner->wakeup, &runner->mutex, until_ns);
     runner->parked = false;
 }
 
@@ -68,7 +68,7 @@ static void *engine_main(void *arg)
     struct pawli_runner *runner = arg;
 
     pawli_thread_set_name("pawl-engine");
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     while (!runner->stop) {
         int64_t now_ns = pawli_boot_ns();
 
@@ -78,14 +78,14 @@ static void *engine_main(void *arg)
             park(runner, now_ns, pawli_loop_next_timer_ns(runner->loop));
         } else {
             runner->owner = PAWLI_RUNNER_ENGINE;
-            pawli_mutex_unlock(&runner->mu);
+            pawli_mutex_unlock(&runner->mutex);
             pawli_loop_run(runner->loop, PAWLI_NEVER);
-            pawli_mutex_lock(&runner->mu);
+            pawli_mutex_lock(&runner->mutex);
             runner->owner = PAWLI_RUNNER_FREE;
             pawli_cond_broadcast(&runner->iteration_done);
         }
     }
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
     return NULL;
 }
 
@@ -96,24 +96,24 @@ int pawli_runner_start(struct pawli_runner *runner)
 
 void pawli_runner_stop(struct pawli_runner *runner)
 {
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     runner->stop = true;
     pawli_cond_signal(&runner->wakeup);
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
     pawli_loop_wake(runner->loop);
     pawli_thread_join(runner->thread);
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     while (runner->owner != PAWLI_RUNNER_FREE)
-        pawli_cond_wait(&runner->wakeup, &runner->mu, PAWLI_NEVER);
-    pawli_mutex_unlock(&runner->mu);
+        pawli_cond_wait(&runner->wakeup, &runner->mutex, PAWLI_NEVER);
+    pawli_mutex_unlock(&runner->mutex);
 }
 
 void pawli_runner_wake(struct pawli_runner *runner)
 {
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     if (runner->owner == PAWLI_RUNNER_FREE)
         pawli_cond_signal(&runner->wakeup);
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
 }
 
 /* Requires the mutex. */
@@ -131,11 +131,11 @@ bool pawli_runner_try_enter(struct pawli_runner *runner)
     bool stale;
     bool owned;
 
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     stale = now_ns - runner->last_caller_ns > PAWLI_PARK_NS / 5;
     runner->last_caller_ns = now_ns;
     owned = try_own_loop(runner, PAWLI_RUNNER_CALLER);
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
     /* Run queued tasks first, so that a release by pawl_lock_free() precedes a later acquire. If
      * the sockets have not been polled recently, this also detects closed connections. */
     if (owned && (stale || pawli_loop_has_tasks(runner->loop)))
@@ -149,9 +149,9 @@ void pawli_runner_run_tasks(struct pawli_runner *runner, bool will_wait)
 
     if (!pawli_loop_has_tasks(runner->loop))
         return;
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     owned = try_own_loop(runner, will_wait ? PAWLI_RUNNER_DISPATCHER : PAWLI_RUNNER_CALLER);
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
     if (!owned)
         return;
     pawli_loop_work(runner->loop);
@@ -163,14 +163,14 @@ bool pawli_runner_try_enter_wait(struct pawli_runner *runner)
     int64_t now_ns = pawli_boot_ns();
     bool owned;
 
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     runner->last_dispatch_ns = now_ns;
     if (runner->owner == PAWLI_RUNNER_ENGINE && runner->n_blocked == 0) {
         pawli_loop_wake(runner->loop);
-        pawli_cond_wait(&runner->iteration_done, &runner->mu, now_ns + TAKEOVER_TIMEOUT_NS);
+        pawli_cond_wait(&runner->iteration_done, &runner->mutex, now_ns + TAKEOVER_TIMEOUT_NS);
     }
     owned = try_own_loop(runner, PAWLI_RUNNER_DISPATCHER);
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
     return owned;
 }
 
@@ -179,21 +179,21 @@ bool pawli_runner_keeps_waiting(struct pawli_runner *runner)
     int64_t now_ns = pawli_boot_ns();
     bool keeps;
 
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     keeps = now_ns - runner->last_caller_ns >= PAWLI_PARK_NS || !runner->is_idle(runner->arg);
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
     return keeps;
 }
 
 void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked)
 {
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     runner->n_blocked += blocked ? 1 : -1;
     /* The engine thread may have parked because it expected this caller to poll. */
     if (blocked && runner->owner == PAWLI_RUNNER_FREE && !runner->stop &&
         !runner->is_idle(runner->arg))
         pawli_cond_signal(&runner->wakeup);
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
 }
 
 void pawli_runner_leave(struct pawli_runner *runner)
@@ -201,7 +201,7 @@ void pawli_runner_leave(struct pawli_runner *runner)
     int64_t now_ns = pawli_boot_ns();
     int64_t next_ns = pawli_loop_next_timer_ns(runner->loop);
 
-    pawli_mutex_lock(&runner->mu);
+    pawli_mutex_lock(&runner->mutex);
     if (runner->owner == PAWLI_RUNNER_DISPATCHER)
         runner->last_dispatch_ns = now_ns;
     runner->owner = PAWLI_RUNNER_FREE;
@@ -211,5 +211,5 @@ void pawli_runner_leave(struct pawli_runner *runner)
     if (!runner->parked || next_ns < runner->unpark_ns || pawli_loop_has_tasks(runner->loop) ||
         !can_skip_polling(runner, now_ns))
         pawli_cond_signal(&runner->wakeup);
-    pawli_mutex_unlock(&runner->mu);
+    pawli_mutex_unlock(&runner->mutex);
 }

@@ -34,7 +34,7 @@ struct pawli_runner {
     bool (*is_idle)(void *arg);
     void *arg;
     struct pawli_thread thread;
-    struct pawli_mutex mu;
+    struct pawli_mutex mutex;
     struct pawli_cond wakeup; /* the loop was released, or work was posted */
     struct pawli_cond iteration_done;
     enum pawli_runner_owner owner;

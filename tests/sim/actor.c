@@ -302,7 +302,7 @@ static void take_handle(struct sim_actor *actor, const struct call *call, struct
     handle->lock_number = call->lock;
     handle->token = pawl_lock_token(lock);
     left_ms = pawl_lock_max_hold_remaining_ms(lock);
-    handle->max_end_ns =
+    handle->max_hold_end_ns =
         left_ms == PAWL_UNLIMITED ? PAWLI_NEVER : sim_boot_ns(actor->client) + left_ms * SIM_MS;
     handle->no_renew = call->no_renew;
     handle->shared = strstr(call->owner, ":actor") == NULL || actor->n_handles > 1;

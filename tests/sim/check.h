@@ -32,8 +32,8 @@ struct sim_handle {
     struct pawl_lock *lock;
     int lock_number;
     uint64_t token;
-    int64_t started_ns; /* when the acquire was called */
-    int64_t max_end_ns; /* BOOTTIME, or PAWLI_NEVER */
+    int64_t started_ns;      /* when the acquire was called */
+    int64_t max_hold_end_ns; /* BOOTTIME, or PAWLI_NEVER */
     bool no_renew;
     bool shared;   /* other handles have the same owner and can end the grant */
     bool released; /* release has started */

@@ -322,9 +322,9 @@ static void check_lost(struct sim_world *w, struct sim_handle *handle, int resul
         sim_fail(w, "I7: LOST_REVOKED without a revocation");
     /* Allow for the safety margin, which grows when the lease is extended. */
     if (result == PAWL_ELOST_MAX_HOLD &&
-        sim_boot_ns(handle->client) < handle->max_end_ns - 60 * SIM_MS)
+        sim_boot_ns(handle->client) < handle->max_hold_end_ns - 60 * SIM_MS)
         sim_fail(w, "I7: LOST_MAX_HOLD %lld ms too early",
-                 (long long)((handle->max_end_ns - sim_boot_ns(handle->client)) / SIM_MS));
+                 (long long)((handle->max_hold_end_ns - sim_boot_ns(handle->client)) / SIM_MS));
     if (w->fault_free && result != PAWL_ELOST_MAX_HOLD && result != PAWL_ELOST_REVOKED &&
         !handle->no_renew && !handle->shared)
         sim_fail(w, "I7: %s without a fault", pawl_result_name(result));

@@ -27,7 +27,7 @@ static void preemption_between_reads_is_not_a_clock_jump(void **state)
 
         preempt_mask = mask;
         pawli_freeze_sample(&freeze);
-        offset_ns = pawli_freeze_difference_ns(&freeze, now_ns);
+        offset_ns = pawli_freeze_offset_at_ns(&freeze, now_ns);
         assert_true(offset_ns >= 7000 * MS && offset_ns < 7001 * MS);
     }
 }

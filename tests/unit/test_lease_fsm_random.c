@@ -55,9 +55,9 @@ static void check(struct world *w, int64_t before_ns, bool may_shrink)
         w->sent_ns = r.now_ns;
     }
     assert_true(may_shrink || h->valid_until_ns >= before_ns);
-    if (h->max_end_ns != PAWLI_NEVER)
+    if (h->max_hold_end_ns != PAWLI_NEVER)
         assert_true(h->valid_until_ns <=
-                    h->max_end_ns + pawli_grace_ns(GRACE_MS, PAWL_LEASE_MAX_MS));
+                    h->max_hold_end_ns + pawli_grace_ns(GRACE_MS, PAWL_LEASE_MAX_MS));
     assert_int_equal(h->state == PAWLI_LEASE_ENDED && !w->releasing, w->lost);
     if (w->lost || w->releasing) {
         assert_true(r.fx.wake_ns == PAWLI_NEVER);
@@ -67,7 +67,7 @@ static void check(struct world *w, int64_t before_ns, bool may_shrink)
     assert_true(r.now_ns < h->valid_until_ns);
     assert_true(r.fx.wake_ns > r.now_ns && r.fx.wake_ns <= h->valid_until_ns);
     if (!w->expiring) {
-        assert_true(r.now_ns < h->max_end_ns && r.fx.wake_ns <= h->max_end_ns);
+        assert_true(r.now_ns < h->max_hold_end_ns && r.fx.wake_ns <= h->max_hold_end_ns);
         assert_true(w->in_flight || r.fx.wake_ns <= h->renew_at_ns);
     }
 }
@@ -188,7 +188,7 @@ static void run(uint64_t seed)
             advance(&w);
     }
     assert_true(w.n_lost <= 1);
-    if (!w.releasing && r.hold.max_end_ns < r.now_ns - 60000 * MS)
+    if (!w.releasing && r.hold.max_hold_end_ns < r.now_ns - 60000 * MS)
         assert_int_equal(w.n_lost, 1);
 }
 

@@ -58,9 +58,9 @@ static void grace_is_at_most_a_third_of_the_lease(void **state)
 static void a_freeze_is_noticed_within_the_margin(void **state)
 {
     (void)state;
-    assert_int_equal(pawli_jump_ns(100), 5 * MS);
-    assert_int_equal(pawli_jump_ns(400), 20 * MS);
-    assert_int_equal(pawli_jump_ns(30000), 20 * MS);
+    assert_int_equal(pawli_freeze_threshold_ns(100), 5 * MS);
+    assert_int_equal(pawli_freeze_threshold_ns(400), 20 * MS);
+    assert_int_equal(pawli_freeze_threshold_ns(30000), 20 * MS);
 }
 
 int main(void)
