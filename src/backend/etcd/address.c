@@ -1,4 +1,4 @@
-/* etcd URLs. The path is the root of the keys. */
+/* The schemes etcd:// and etcds://. The URL's path becomes the prefix of all keys. */
 #include "backend/scheme.h"
 
 const struct pawli_scheme pawli_etcd_schemes[] = {

@@ -1,4 +1,5 @@
-/* List, diagnose and init. They block, and send one request at a time. */
+/* The administrative calls on etcd: list, diagnose and init. They block the caller's thread, and
+ * send one request at a time. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -32,12 +33,16 @@ struct session {
     struct pawli_job job;
     struct pawli_admin *admin;
     char root[PAWLI_ETCD_ROOT_SIZE];
-    ProtobufCBinaryData offset_key; /* points into the store, so only jobs may read its bytes */
+    /* The key of the token offset. Its bytes belong to the store, so read them only on the event
+     * loop. */
+    ProtobufCBinaryData offset_key;
     const struct pawli_grpc_method *method;
     const ProtobufCMessage *request;
     void *reply;
-    int error;      /* of the last request */
-    bool has_token; /* etcd has checked the password, which it ignores if authentication is off */
+    int error; /* the error of the last request, or 0 */
+    /* etcd has issued an authentication token. A password alone does not show that authentication
+     * is on. */
+    bool has_token;
 };
 
 static void on_reply(void *arg, int result, void *reply, const char *detail)
@@ -58,7 +63,8 @@ static void start_call(struct pawli_job *job, struct pawli_store *store)
         job->finish(job, PAWL_ENOMEM, NULL);
 }
 
-/* Returns the reply, which is valid until the next one arrives, or NULL after an error. */
+/* Sends a request and waits for it. Returns the reply, which is valid until the next reply arrives.
+ * After an error it returns NULL and sets s->error. */
 static const void *call(struct session *s, const struct pawli_grpc_method *method,
                         const ProtobufCMessage *request)
 {
@@ -105,9 +111,10 @@ int pawli_etcd_list(struct pawli_admin *admin, struct pawli_scan *scan)
 
     session_open(&s, admin);
     pawli_etcd_keys(s.root, prefix, prefix_len, "", &keys);
-    if (keys.first.len == 1) { /* from NUL to NUL means all keys */
+    /* There is no root and no prefix. In etcd, the range from NUL to NUL means all keys. */
+    if (keys.first.len == 1) {
         keys.first.data[0] = keys.end.data[0] = '\0';
-    } else { /* without the '/' that would end a name */
+    } else { /* match all names with the prefix: drop the '/' that was appended to it */
         keys.end.len = --keys.first.len;
         keys.end.data[keys.end.len - 1]++;
     }
@@ -128,7 +135,8 @@ int pawli_etcd_list(struct pawli_admin *admin, struct pawli_scan *scan)
         }
         if (!page->more || page->n_kvs < 2)
             break;
-        request.key = page->kvs[page->n_kvs - 1]->key; /* pages overlap by one key */
+        /* The next page starts at the last key of this page, so pages overlap by one key. */
+        request.key = page->kvs[page->n_kvs - 1]->key;
         n_scanned += page->n_kvs - 1;
         scan->truncated = n_scanned >= scan->max_keys;
     }
@@ -137,7 +145,8 @@ int pawli_etcd_list(struct pawli_admin *admin, struct pawli_scan *scan)
 
 /* ---- Init ---- */
 
-/* Returns the revision at which the offset was written, or 0. */
+/* Reads the offset of fencing tokens. Returns the revision of its last write, or 0 if it is missing
+ * or the request has failed. */
 static int64_t read_offset(struct session *s, uint64_t *ret_offset)
 {
     Pawli__Range request = PAWLI__RANGE__INIT;
@@ -154,7 +163,8 @@ static int64_t read_offset(struct session *s, uint64_t *ret_offset)
     return reply != NULL && reply->n_kvs > 0 ? reply->kvs[0]->mod_revision : 0;
 }
 
-/* Does nothing unless the offset is still at this revision. */
+/* Writes the offset of fencing tokens with a compare-and-swap: only if its key was last written at
+ * `revision`. */
 static void write_offset(struct session *s, int64_t revision, uint64_t offset)
 {
     const char *text = PAWLI_DECIMAL(offset);
@@ -267,7 +277,8 @@ int pawli_etcd_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     check_compaction(&s, report);
     if (!s.has_token && admin->options->cert_file == NULL)
         pawli_report_no_login(report);
-    /* No key has revision -1, so this only tests the permission. */
+    /* Test the write permission without changing anything: no key has revision -1, so the
+     * comparison always fails. */
     write_offset(&s, -1, offset);
     if (s.error < 0)
         pawli_report_add(report, PAWL_SEVERITY_FAIL, "write", NULL, N_("etcd refuses writes: %s"),

@@ -1,13 +1,15 @@
-/* The etcd backend. It runs each request of the recipe as one transaction, or as part of one.
+/* The etcd backend. It runs each request of the ordered recipe as one transaction, or as part of
+ * one.
  *
- * Leases are rotated instead of kept alive: a renewal moves the key to a new lease. A leader that
- * resumes after a pause can revoke leases that expired by its own clock, although they were kept
- * alive through its successor (etcd issue 15247). A lease that is never kept alive has then really
- * expired.
+ * A renewal moves the entry's key to a new lease, instead of sending a keep-alive. An etcd leader
+ * that resumes after a pause can revoke leases that have expired by its own clock, although they
+ * were kept alive through the next leader (etcd issue 15247). That cannot harm a lease that is
+ * never kept alive, because it has then really expired.
  *
- * Entries that a client writes at about the same time share a lease. Revoking it would free all
- * their locks, so a shared lease is left to expire. A private lease has one entry. Only the client
- * that created it knows this, and revokes it when the entry has left. */
+ * Entries that a client writes at about the same time use one shared lease. Revoking it would free
+ * all their locks, so a shared lease is left to expire. A private lease has only one entry. Only
+ * the client that created a lease knows that it is private, and revokes it when the entry no longer
+ * uses it. */
 #include <inttypes.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -30,16 +32,18 @@
 #include "util/list.h"
 
 #define PATH_MAX_LEN 256
-#define MIN_TTL_S 2 /* with etcd's default election timeout */
+#define MIN_TTL_S 2 /* the shortest lease that etcd grants with its default election timeout */
 #define SORT_DESCENDING 2
 #define SORT_BY_CREATE_REVISION 2
 #define COMPARE_VALUE 3
 #define COMPARE_LEASE 4
-#define BATCH_MAX 128 /* etcd's default --max-txn-ops */
-/* With authentication, etcd 3.5 checks each write against all keys that its lease already has. */
+#define BATCH_MAX 128 /* renewals per transaction; etcd's default --max-txn-ops */
+/* The most writes that share one lease. With authentication, etcd 3.5 checks each write against all
+ * keys that its lease already has, so a larger lease would slow the writes down. */
 #define WRITES_PER_LEASE_MAX 128
-/* Shared leases that take entries at one time. With more lease lengths in use, most leases would
- * serve one entry, and all would be left to expire. */
+/* The most shared leases that accept new entries at one time. Further writes get private leases,
+ * which are revoked after use. Each lease length needs its own shared lease, so a client with many
+ * different lengths would otherwise leave one lease behind for almost every write. */
 #define OPEN_LEASES_MAX 8
 #define ABORT_KEY_SIZE (PAWLI_ETCD_ROOT_SIZE + 64)
 
@@ -53,28 +57,28 @@ static const struct pawli_grpc_method lease_ttl = { "/etcdserverpb.Lease/LeaseTi
 struct operation {
     struct pawli_etcd *etcd;
     struct pawli_ordered_request *request;
-    struct pawli_list link; /* while it waits for a lease, or for or in a batch */
-    uint64_t number;        /* unique in this client */
+    struct pawli_list link; /* in the list of writes that wait for a lease, or in a batch */
+    uint64_t number;        /* unique in this client; used by abort_key() */
     int64_t submitted_ns;
 
-    int64_t new_lease; /* 0 if the write needs none */
+    int64_t new_lease; /* the id of the lease to which the write moves the entry, or 0 */
     int64_t ttl_ms;    /* new_lease lasts at least this long after submitted_ns */
     bool shares_lease;
-    bool needs_private_lease; /* etcd has refused the write on a shared one */
+    bool needs_private_lease; /* etcd refused the write on a shared lease; retry with its own */
 
     size_t prefix_len;
     Pawli__TxnReply *reply;
     struct pawli_entry *entries;
-    size_t n_without_ttl; /* holders that an inspection has yet to look up */
+    size_t n_without_ttl; /* how many holders' remaining times an inspection must still fetch */
 };
 
 struct shared_lease {
     struct pawli_list link;
-    int64_t id; /* 0 until it is granted */
+    int64_t id; /* etcd's id of the lease; 0 until etcd has granted it */
     int64_t lease_ms;
     int64_t sent_ns;
     size_t n_writes_left;
-    struct pawli_list waiting; /* operations; empty unless the grant is in flight */
+    struct pawli_list waiting; /* the operations that wait for etcd to grant this lease */
 };
 
 /* The parts of a transaction that change one entry, if it has the expected version. */
@@ -110,8 +114,9 @@ static bool call_with_lease(struct operation *op, const struct pawli_grpc_method
     return pawli_rpc_call(op->etcd, method, &request.base, cb, op) != NULL;
 }
 
-/* Best effort: the lease also expires by itself. But etcd expires only 1,000 leases per second, so
- * a heap of unused ones would delay the expiry of a crashed holder's lock. */
+/* Revokes a lease that is no longer needed, and ignores the result. The lease would also expire by
+ * itself. But etcd expires only 1,000 leases per second, so many unused leases would delay the
+ * expiry of a crashed holder's lock. */
 static void revoke_private_lease(struct operation *op, int64_t lease)
 {
     (void)call_with_lease(op, &lease_revoke, lease, NULL);
@@ -130,13 +135,14 @@ static void stop_sharing_lease(const struct operation *op)
     }
 }
 
-/* Whether the request finds the entry by its id, and returns it. */
+/* Returns whether the request looks up the owner's entry by request->id and returns that entry. */
 static bool reads_entry(const struct pawli_ordered_request *request)
 {
     return request->op == PAWLI_ORDERED_READ || request->op == PAWLI_ORDERED_CREATE;
 }
 
-/* `kind` is the request's own operation, or REMOVE to undo its CREATE. */
+/* Builds the comparison and the put or delete step for the request's entry. `kind` is the request's
+ * own operation, or REMOVE to undo its CREATE. */
 static void prepare_write(const struct operation *op, enum pawli_ordered_op kind,
                           struct write *ret_write)
 {
@@ -152,8 +158,8 @@ static void prepare_write(const struct operation *op, enum pawli_ordered_op kind
     ret_write->unchanged.target = PAWLI_ETCD_COMPARE_MOD_REVISION;
     ret_write->unchanged.mod_revision = kind == PAWLI_ORDERED_CREATE ? 0 : request->entry.version;
     ret_write->put.value = pawli_etcd_bytes(request->value != NULL ? request->value : "");
-    /* A write that names a lease needs the permission for all keys of that lease, which belong to
-     * other locks. So one that keeps the entry's lease does not name it. */
+    /* To keep the entry's lease, set ignore_lease instead of passing the lease's id. A write that
+     * passes the id needs permission for all keys on that lease, including those of other locks. */
     ret_write->put.lease = op->new_lease;
     ret_write->put.ignore_lease = ret_write->put.lease == 0;
     if (kind == PAWLI_ORDERED_REMOVE)
@@ -164,7 +170,8 @@ static void prepare_write(const struct operation *op, enum pawli_ordered_op kind
 
 /* ---- Undoing a CREATE ---- */
 
-/* A CREATE on a shared lease requires that this key is missing. */
+/* Returns the key that cancels this operation's CREATE. A CREATE on a shared lease succeeds only
+ * while this key is missing, so writing the key stops a delayed CREATE. */
 static ProtobufCBinaryData abort_key(const struct operation *op, char ret_key[ABORT_KEY_SIZE])
 {
     (void)snprintf(ret_key, ABORT_KEY_SIZE, "%s" PAWLI_RESERVED "aborted-%" PRIx64 "-%" PRIx64,
@@ -172,9 +179,10 @@ static ProtobufCBinaryData abort_key(const struct operation *op, char ret_key[AB
     return pawli_etcd_bytes(ret_key);
 }
 
-/* A CREATE without a reply may have taken effect, or may still reach etcd later. Its entry would
- * block the lock, with nobody to manage it. So delete the entry, and write the abort key. That key
- * ends with the lease, without which the CREATE fails too. */
+/* Undoes a CREATE on a shared lease that got no reply. It may have taken effect, or may still reach
+ * etcd later, and its entry would block the lock with nobody to release it. One transaction
+ * therefore deletes the entry, and writes the abort key, which makes a late CREATE fail. The abort
+ * key expires with the lease, and after that the CREATE fails because its lease is gone. */
 static void abort_shared_create(struct operation *op)
 {
     struct write undo;
@@ -185,9 +193,9 @@ static void abort_shared_create(struct operation *op)
     Pawli__Txn txn = PAWLI__TXN__INIT;
     char key[ABORT_KEY_SIZE];
 
-    /* This transaction can be late too, and must not delete an entry that has been granted since.
-     * A grant needs another write, which from now on gets another lease and fails the comparison.
-     */
+    /* The undo can be delayed as well, and must not delete an entry that has been granted in the
+     * meantime. A grant needs another write. Make that write use another lease, so that the undo's
+     * comparison of the lease fails. */
     stop_sharing_lease(op);
     prepare_write(op, PAWLI_ORDERED_REMOVE, &undo);
     value.key = lease.key = undo.keys.entry;
@@ -204,7 +212,8 @@ static void abort_shared_create(struct operation *op)
     (void)pawli_rpc_call(op->etcd, &pawli_etcd_txn, &txn.base, NULL, op);
 }
 
-/* Deletes the entry if the transaction has just created it. Returns false if cb will not run. */
+/* Deletes the entry if the operation's transaction has just created it, and then calls `cb`.
+ * Returns false if no request was sent, in which case `cb` does not run. */
 static bool remove_new_entry(struct operation *op, pawli_rpc_cb cb)
 {
     struct write undo;
@@ -225,13 +234,15 @@ static bool remove_new_entry(struct operation *op, pawli_rpc_cb cb)
 
 /* ---- Transactions ---- */
 
-/* Stores one holder's remaining time, if there is a reply, and requests the next. */
+/* Fetches the remaining lease time of each holder for an inspection, one request at a time, and
+ * then finishes the operation. It is its own callback: the first call has no reply. */
 static void collect_ttls(void *arg, int result, void *reply, const char *detail)
 {
     struct operation *op = arg;
     const Pawli__LeaseReply *lease = reply;
 
-    if (lease != NULL) /* etcd rounds down to seconds, and reports -1 after the expiry */
+    /* etcd rounds the TTL down to seconds, and reports -1 after the expiry. Show at least 1 ms. */
+    if (lease != NULL)
         op->entries[--op->n_without_ttl].remaining_ms =
             lease->ttl <= 0 ? 1 : MIN(lease->ttl, INT32_MAX) * 1000;
     pawli_grpc_free_reply(reply);
@@ -273,7 +284,9 @@ static void finish_list(struct operation *op)
     }
 }
 
-/* The entry is the first reply, or the second if the transaction has just created it. */
+/* Copies the owner's entry from the transaction's reply into the request. The entry is the result
+ * of the first step, or of the second if the first has created it. Returns false if the reply is
+ * invalid. */
 static bool decode_own_entry(struct operation *op)
 {
     struct pawli_ordered_request *request = op->request;
@@ -294,7 +307,8 @@ static bool decode_own_entry(struct operation *op)
     return true;
 }
 
-/* An UPDATE or REMOVE has taken effect at this revision. */
+/* Completes an UPDATE or REMOVE that took effect at `revision`. If the entry has left a lease that
+ * only it used, revokes that lease. */
 static void finish_write(struct operation *op, int64_t revision)
 {
     struct pawli_entry *entry = &op->request->entry;
@@ -314,8 +328,9 @@ static void fail_transaction(struct operation *op, int error, const char *detail
 {
     bool create = op->request->op == PAWLI_ORDERED_CREATE;
 
-    /* Nothing was written, and the cause may be the shared lease: an operator has revoked it, or
-     * has taken away the permission for one of its other keys. */
+    /* Retry with a lease for this entry alone. Nothing was written, and the cause may be the shared
+     * lease: an operator has revoked it, or has removed the permission for one of its other
+     * keys. */
     if (op->shares_lease && (error == PAWL_EDEADLINE || error == PAWL_ENOPERM)) {
         if (error == PAWL_EDEADLINE)
             stop_sharing_lease(op);
@@ -323,9 +338,9 @@ static void fail_transaction(struct operation *op, int error, const char *detail
         pawli_list_append(&op->etcd->without_lease, &op->link);
         return;
     }
-    /* A transaction that failed here may still reach etcd later. A late CREATE would leave an entry
-     * that nobody manages, so make it fail. A late UPDATE moves a held lock to the new lease, so
-     * that lease must stay. */
+    /* A transaction that has failed in this client may still reach etcd later. A late CREATE would
+     * leave an entry that nobody releases, so make it fail. A late UPDATE moves a held lock to the
+     * new lease, so after an UPDATE that lease must not be revoked. */
     if (create && has_private_lease(op))
         revoke_private_lease(op, op->new_lease);
     else if (create && error == PAWL_EINDETERMINATE)
@@ -362,8 +377,9 @@ static void on_transaction(void *arg, int result, void *reply, const char *detai
         finish_write(op, op->reply->header->revision);
 }
 
-/* The steps are the write, the entry and the list, each if the request needs it. If the entry has
- * changed, the write is skipped. */
+/* Sends a request as one transaction. As needed, it writes the entry, reads the entry, and lists
+ * the queue. If the entry's version has changed, only the reads run. Returns false if the call
+ * could not be queued. */
 static bool send_transaction(struct operation *op)
 {
     const struct pawli_ordered_request *request = op->request;
@@ -418,15 +434,17 @@ static void send_alone(struct operation *op)
 
 /* ---- Batches of renewals ---- */
 
-/* Whether the error can be due to one of the batch's entries or leases, or to its size. */
+/* Returns whether the renewals of a failed batch are worth retrying one by one: the error may be
+ * due to a single entry or lease, or to the size of the batch. */
 static bool may_succeed_alone(int error)
 {
     return error == PAWL_ENOPERM || error == PAWL_ESERVER || error == PAWL_ENOTREADY ||
            error == PAWL_EDEADLINE;
 }
 
-/* etcd renews all entries or none. One entry that has changed or is refused must not cost the other
- * locks their renewal, so each is then sent again alone. */
+/* Handles the reply to a batch of renewals, of which etcd applies all or none. One entry that has
+ * changed or is refused must not keep the other locks from being renewed, so each renewal is then
+ * sent again alone. */
 static void on_batch(void *arg, int result, void *reply, const char *detail)
 {
     struct pawli_list *batch = arg;
@@ -447,7 +465,8 @@ static void on_batch(void *arg, int result, void *reply, const char *detail)
     free(batch);
 }
 
-/* Sends the first renewals in one transaction. Returns false, and takes none, if out of memory. */
+/* Sends up to BATCH_MAX waiting renewals in one transaction. If it cannot allocate the batch, it
+ * returns false and leaves them waiting. */
 static bool send_batch(struct pawli_etcd *etcd)
 {
     struct pawli_list *batch = malloc(sizeof *batch);
@@ -498,8 +517,9 @@ static int64_t new_lease_ms(const struct operation *op)
     return effective_lease_ms(&op->etcd->ordered, 0, op->request->lease_ms);
 }
 
-/* A CREATE is never batched. The entries of one transaction would have the same creation revision,
- * and so the same token and no order. */
+/* Continues a write once it has its lease. An UPDATE joins the next batch. A CREATE is sent alone,
+ * because entries that one transaction creates have the same creation revision, and so would have
+ * the same fencing token and no order. */
 static void send_with_lease(struct operation *op, int64_t lease)
 {
     op->new_lease = lease;
@@ -517,7 +537,8 @@ static bool request_lease(struct operation *op, pawli_rpc_cb cb, void *arg)
     return pawli_rpc_call(op->etcd, &lease_grant, &grant.base, cb, arg) != NULL;
 }
 
-/* Stores the id of a granted lease, or returns the error. Frees the reply. */
+/* Checks the reply to LeaseGrant, and frees it. Returns 0 and sets *ret_id, or returns an error. A
+ * lease that is shorter than `lease_ms` is an error. */
 static int decode_lease(int result, Pawli__LeaseReply *reply, int64_t lease_ms, int64_t *ret_id)
 {
     if (result == 0 && (reply->id == 0 || reply->ttl < lease_ms / 1000))
@@ -562,7 +583,9 @@ static bool accepts_entries(const struct shared_lease *lease)
     return lease->n_writes_left > 0 && pawli_boot_ns() - lease->sent_ns < sharing_ns;
 }
 
-/* Returns NULL if out of memory. The caller must add an operation that waits for the lease. */
+/* Asks etcd for a lease that several entries can share. Returns NULL if out of memory. The caller
+ * must add an operation to lease->waiting, which keeps the struct from being freed before the
+ * reply. */
 static struct shared_lease *request_shared_lease(struct operation *op)
 {
     struct shared_lease *lease = malloc(sizeof *lease);
@@ -580,7 +603,8 @@ static struct shared_lease *request_shared_lease(struct operation *op)
     return lease;
 }
 
-/* Returns NULL if the operation needs a private lease. Frees the leases that are no longer used. */
+/* Returns a shared lease for the write, or NULL if the write needs a lease of its own. Also frees
+ * the records of shared leases that accept no more entries. */
 static struct shared_lease *find_or_request_shared_lease(struct operation *op)
 {
     struct pawli_etcd *etcd = op->etcd;
@@ -622,8 +646,8 @@ static void assign_lease(struct operation *op)
         send_with_lease(op, lease->id);
 }
 
-/* Runs at the end of the loop's turn. A lease that is requested then is new enough for all
- * operations of that turn. */
+/* Assigns leases to the waiting writes, and sends the renewals in batches. It runs at the end of a
+ * loop iteration, so a lease that it requests is recent enough for all writes of that iteration. */
 static void queue_waiting_operations(struct pawli_etcd *etcd)
 {
     struct operation *op;

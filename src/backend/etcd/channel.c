@@ -1,5 +1,6 @@
-/* Sends requests to one member of an etcd cluster. Authenticates, refreshes the token, and moves to
- * the next endpoint when the member fails, is slow or has no leader. */
+/* The channel sends gRPC calls to one member of an etcd cluster. It logs in, refreshes the
+ * authentication token, and moves to the next endpoint when the member fails, is slow or has no
+ * leader. */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -31,8 +32,9 @@
 #include "util/printable.h"
 #include "util/timers.h"
 
-/* The most calls in flight. A call's timeout starts when it is sent, so the end of a large burst
- * would time out in the server's queue. It waits in the client instead. */
+/* The most unary calls in flight. Further calls wait in the client, where their timeout has not
+ * started yet. Without this limit, the last calls of a large burst would time out in the server's
+ * queue. */
 #define UNARY_MAX 192
 #define NOT_GRPC "no valid gRPC reply (check the port, and use etcds:// if it has TLS)"
 
@@ -84,7 +86,8 @@ static void finish_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc, int resul
     free(rpc);
 }
 
-/* A callback may queue a retry. That call is not failed, or this would never end. */
+/* Fails the calls that are in `list` when this function starts. A callback may add a retry to the
+ * same list. That retry is left alone, or the loop would never end. */
 static void fail_all(struct pawli_etcd *etcd, struct pawli_list *list, int error,
                      const char *detail)
 {
@@ -117,7 +120,8 @@ struct pawli_rpc *pawli_rpc_call(struct pawli_etcd *etcd, const struct pawli_grp
 static int start_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
 {
     const struct pawli_store_env *env = etcd->ordered.env;
-    /* With hasleader, a member that is cut off fails calls and watches instead of hanging. */
+    /* With the header `hasleader`, an etcd member that is cut off from the leader fails calls and
+     * watches, instead of letting them hang. */
     const char *const headers[] = { ":scheme",
                                     current_dialer(etcd)->tls != NULL ? "https" : "http",
                                     ":authority",
@@ -136,8 +140,9 @@ static int start_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
         rpc->deadline_ns = pawli_boot_ns() + timeout_ms * PAWLI_NS_PER_MS;
         etcd->n_unary++;
     }
-    /* The anonymous probe gets only this member's share of the connect timeout, so that a silent
-     * member leaves time for the others. The later steps get more, because this member is alive. */
+    /* The first request of a connection gets only this member's share of the connect timeout, so
+     * that a silent member leaves time to try the other members. Later login steps get a full reply
+     * timeout, because the member is then known to be alive. */
     if (rpc->handshake && etcd->token == NULL && rpc->call.method != &authenticate)
         rpc->deadline_ns = current_dialer(etcd)->step_deadline_ns;
     etcd->ordered.stats.commands++;
@@ -182,7 +187,8 @@ static void disconnect(struct pawli_etcd *etcd, int error, const char *reason)
         return;
     }
     pawli_stream_close(&etcd->stream, true);
-    pawli_hosts_lost(&etcd->hosts, detail, true); /* any other member serves the same data */
+    /* Continue with the next member, because all members serve the same data. */
+    pawli_hosts_lost(&etcd->hosts, detail, true);
 }
 
 static void send_handshake(struct pawli_etcd *etcd, const struct pawli_grpc_method *method,
@@ -207,7 +213,8 @@ static void send_password(struct pawli_etcd *etcd)
     send_handshake(etcd, &authenticate, &request.base);
 }
 
-/* A read shows that the member has a quorum and accepts the user. */
+/* Tests a new connection with a read. A success shows that the member has a quorum and accepts the
+ * user. */
 static void send_probe(struct pawli_etcd *etcd)
 {
     Pawli__Range request = PAWLI__RANGE__INIT;
@@ -247,8 +254,9 @@ static void on_timer(struct pawli_timer *timer)
     disconnect(etcd, PAWL_ECONNECT, PAWLI_NO_REPLY);
 }
 
-/* The steps are: an anonymous probe, which finds an unresponsive member quickly, then the password
- * if there is one, then a probe with the token. */
+/* Handles the reply to one login step, and sends the next. The first step is a read without
+ * credentials, which detects a silent member quickly. If there is a password, the second step
+ * exchanges it for a token, and the third repeats the read with that token. */
 static void continue_handshake(struct pawli_etcd *etcd, struct pawli_rpc *rpc, int result,
                                void *reply, const char *detail)
 {
@@ -290,7 +298,8 @@ static void continue_handshake(struct pawli_etcd *etcd, struct pawli_rpc *rpc, i
 
 /* ---- Replies ---- */
 
-/* The codes and messages are those of etcd's package rpctypes. */
+/* Returns the pawl error for a failed call. The codes and messages are those of etcd's Go package
+ * rpctypes. */
 static int error_of_call(const struct pawli_grpc_call *call)
 {
     if (strstr(call->message, "authentication failed") != NULL ||
@@ -303,7 +312,7 @@ static int error_of_call(const struct pawli_grpc_call *call)
         return PAWL_EAUTH;
     case GRPC_PERMISSION_DENIED:
         return PAWL_ENOPERM;
-    case GRPC_NOT_FOUND: /* the new lease expired before it was used */
+    case GRPC_NOT_FOUND: /* the lease of a write has expired or was revoked */
         return PAWL_EDEADLINE;
     case GRPC_RESOURCE_EXHAUSTED:
         return strstr(call->message, "space exceeded") != NULL ? PAWL_ENOSPACE : PAWL_ENOTREADY;
@@ -338,7 +347,8 @@ static void handle_call_end(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
                !call->method->streaming) {
         rpc->retried = true;
         unlink_rpc(etcd, rpc);
-        pawli_list_append(etcd->queued.next, &rpc->link); /* at the front */
+        /* Put the call at the front of the queue, to repeat it with a new authentication token. */
+        pawli_list_append(etcd->queued.next, &rpc->link);
         if (etcd->state == PAWLI_CHANNEL_UP) {
             etcd->state = PAWLI_CHANNEL_REFRESH;
             send_password(etcd);
@@ -397,7 +407,9 @@ static void update_timeout(struct pawli_etcd *etcd)
 static void on_socket_ready(struct pawli_watch *watch, unsigned what)
 {
     struct pawli_etcd *etcd = PAWLI_CONTAINER(watch, struct pawli_etcd, watch);
-    char data[16384]; /* a whole TLS record, so that OpenSSL keeps nothing back */
+    /* Room for a whole TLS record. Input that stayed inside OpenSSL would not wake the event
+     * loop. */
+    char data[16384];
     ptrdiff_t len = 0;
     int rc = 0;
 
@@ -469,7 +481,9 @@ int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url)
     if (etcd->credentials->password != NULL && etcd->credentials->username == NULL)
         return pawli_url_error("etcd needs a user name with the password");
     if (url->tls && opts->ca_file == NULL && !etcd->tls.insecure)
-        pawli_tls_load_roots(&etcd->roots); /* slow, so keep it off the loop */
+        /* Loading the system's root certificates is slow, so do it here and not on the event
+         * loop. */
+        pawli_tls_load_roots(&etcd->roots);
     etcd->timer.fire = on_timer;
     etcd->hosts = (struct pawli_hosts){
         .dialed = on_dialed, .failed = on_all_failed, .log = env->log, .log_arg = env->arg

@@ -1,4 +1,5 @@
-/* Wire format: https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md */
+/* A minimal gRPC client on top of nghttp2. The wire format is described in
+ * https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md */
 #include "backend/etcd/grpc.h"
 
 #include <stdbool.h>
@@ -16,7 +17,7 @@
 #include "util/buf.h"
 #include "util/list.h"
 
-#define PREFIX_LEN 5 /* a compression flag and a 32-bit length */
+#define PREFIX_LEN 5 /* each gRPC message begins with a compression flag and a 32-bit length */
 #define INPUT_MAX ((size_t)16 << 20)
 #define WINDOW_SIZE (1 << 20)
 
@@ -33,7 +34,8 @@ static void mark_ready(struct pawli_grpc *grpc, struct pawli_grpc_call *call)
         pawli_list_append(&grpc->ready, &call->ready_link);
 }
 
-/* nghttp2 terminates the name and the value. */
+/* Stores a call's grpc-status and grpc-message. nghttp2 ends `name` and `value` with a NUL, so
+ * their lengths are not needed. */
 static int on_header(nghttp2_session *session, const nghttp2_frame *frame, const uint8_t *name,
                      size_t name_len, const uint8_t *value, size_t value_len, uint8_t flags,
                      void *arg)
@@ -89,7 +91,8 @@ static int on_frame(nghttp2_session *session, const nghttp2_frame *frame, void *
 
     if (frame->hd.type == NGHTTP2_GOAWAY)
         grpc->going_away = true;
-    /* Trailers end a call even if our side of the stream is still open. */
+    /* The server's trailers (its final headers) end a call, even if the client's side of the stream
+     * is still open. */
     if (frame->hd.type == NGHTTP2_HEADERS && (frame->hd.flags & NGHTTP2_FLAG_END_STREAM) != 0 &&
         nghttp2_session_get_stream_local_close(session, stream_id) == 0) {
         (void)on_stream_close(session, stream_id, 0, grpc);
@@ -194,11 +197,13 @@ int pawli_grpc_write(struct pawli_grpc *grpc, struct pawli_grpc_call *call,
     if (space == NULL)
         return PAWL_ENOMEM;
     space[0] = 0;
-    for (int i = 1; i < PREFIX_LEN; i++) /* big-endian */
+    for (int i = 1; i < PREFIX_LEN; i++) /* the message's length, in big-endian order */
         space[i] = (uint8_t)(len >> 8 * (PREFIX_LEN - 1 - i));
     pawli_buf_commit(&call->output,
                      PREFIX_LEN + protobuf_c_message_pack(message, space + PREFIX_LEN));
-    if (call->stream_id != 0 && grpc->session != NULL) /* fails if the stream was not paused */
+    /* Make nghttp2 send the new message. This call fails harmlessly if the stream was not
+     * paused. */
+    if (call->stream_id != 0 && grpc->session != NULL)
         (void)nghttp2_session_resume_data(grpc->session, call->stream_id);
     return 0;
 }

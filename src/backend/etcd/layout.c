@@ -1,4 +1,5 @@
-/* Encodes keys and decodes what etcd returns for them. */
+/* Converts between locks and their queue entries on one side, and etcd's keys and values on the
+ * other. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -85,11 +86,14 @@ bool pawli_etcd_decode_entry(const Pawli__KeyValue *kv, size_t prefix_len,
                                        .version = kv->mod_revision,
                                        .session = kv->lease,
                                        .value = "" };
-    /* etcdctl waits for every older key in the range, whoever wrote it. So a key that cannot be a
-     * lock's entry still counts as one, with an empty key. */
+    /* `etcdctl lock` waits for every older key below the lock's name, whoever wrote it. pawl does
+     * the same: a key without a lease or a valid id counts as an exclusive entry, whose `key` stays
+     * empty. */
     if (kv->lease != 0 && pawli_etcd_decode_id(kv, prefix_len, ret_entry->key))
         ret_entry->value = kv->value;
-    if (strlen(ret_entry->key) != PAWLI_ID_LEN) /* etcdctl uses the lease id, which is shorter */
+    /* A shorter id means that pawl did not write the entry. etcdctl, for example, uses the lease
+     * id. */
+    if (strlen(ret_entry->key) != PAWLI_ID_LEN)
         ret_entry->foreign_detail = pawli_foreign_detail(true);
     pawli_entry_set_mode(ret_entry);
     return kv->create_revision > 0 && kv->create_revision < PAWLI_TOKEN_PART_MAX;
@@ -111,7 +115,8 @@ int pawli_etcd_decode_list(const Pawli__TxnReply *reply, size_t prefix_len,
         return PAWL_ENOMEM;
     request->n_entries = list->n_kvs;
     request->revision = reply->header->revision;
-    for (size_t i = 0; i < list->n_kvs; i++) /* the reply is newest first */
+    /* The reply has the newest key first, so reverse it to get the order of the queue. */
+    for (size_t i = 0; i < list->n_kvs; i++)
         if (!pawli_etcd_decode_entry(list->kvs[list->n_kvs - 1 - i], prefix_len, *ret_entries + i))
             return PAWL_EPROTOCOL;
     return 0;

@@ -1,8 +1,8 @@
-/* Runs all watches on one stream.
+/* Watches lock entries in etcd. All watches of a client use one gRPC stream.
  *
- * etcd serves a watch that starts in the past only every 100 ms, which would limit the handoff
- * rate. So a watch starts at the current revision, and one read covers the time since the lock was
- * listed.
+ * etcd serves a watch that starts at a past revision only every 100 ms, which would limit the rate
+ * of handoffs. A watch therefore starts at the current revision, and one extra read finds the
+ * changes since the queue was listed.
  *
  * etcd's gRPC proxy ignores the requested watch id and numbers the watches of a stream from 0. Its
  * confirmations can arrive out of order, so pawl requests the ids that the proxy would assign. */
@@ -24,7 +24,7 @@ static const struct pawli_grpc_method watch_method = { "/etcdserverpb.Watch/Watc
                                                        &pawli__watch_reply__descriptor, true };
 
 struct watcher {
-    struct pawli_list link; /* in pawli_etcd.watches while the stream knows it */
+    struct pawli_list link; /* in pawli_etcd.watches until the watch or its stream ends */
     struct pawli_etcd *etcd;
     struct pawli_ordered_watch *watch;
     int64_t id;
@@ -40,7 +40,9 @@ void pawli_etcd_unwatch(void *handle)
 
     cancel.watch_id = watcher->id;
     request.cancel = &cancel;
-    if (!pawli_list_empty(&watcher->link)) /* if this fails, its events are ignored */
+    /* Cancel the watch in etcd. A failure is harmless, because events with an unknown id are
+     * ignored. */
+    if (!pawli_list_empty(&watcher->link))
         (void)pawli_grpc_write(&etcd->grpc, &etcd->watch_stream->call, &request.base);
     if (watcher->read != NULL)
         watcher->read->cb = NULL;
@@ -87,8 +89,9 @@ static void read_missed_changes(struct watcher *watcher)
         pawli_rpc_call(watcher->etcd, &pawli_etcd_range, &request.base, on_read, watcher);
 }
 
-/* A woken waiter lists the queue and starts a new watch. If the server refuses every watch, that
- * would be a busy loop. So a stream that never worked wakes nobody, and its waiters poll. */
+/* Abandons the watch stream and wakes its waiters, which list the queue and start new watches. If
+ * the server refuses every watch, that would be a busy loop. A stream that has never worked
+ * therefore wakes nobody, unless the connection was lost, and its waiters rely on polling. */
 static void end_stream(struct pawli_etcd *etcd)
 {
     bool wake = etcd->watch_stream_worked || etcd->state == PAWLI_CHANNEL_DOWN;
@@ -110,17 +113,18 @@ static void report_deletions(struct watcher *watcher, const Pawli__WatchReply *r
     char key[PAWLI_ID_LEN + 1];
 
     watched_keys(watcher, &keys);
-    /* The watch starts at the revision of its confirmation. Unless that is the list's revision, a
-     * deletion may lie between them. Test for inequality, because the proxy may send 0. */
+    /* The watch starts at the revision in its confirmation. If the queue was listed at another
+     * revision, a deletion in between may have been missed, so request a new list. The test uses !=
+     * instead of >, because etcd's proxy may send revision 0. */
     if (reply->created && reply->header->revision != watch->revision)
         pawli_watch_deleted(watch, "", 0);
     for (size_t i = 0; i < reply->n_events; i++) {
         const Pawli__KeyValue *kv = reply->events[i]->kv;
 
         if (reply->events[i]->type == EVENT_DELETE && kv != NULL) {
-            /* An owner's entries have the same id in all locks. If a proxy mixed up the watches, a
-             * deletion in another lock would remove a holder from this view. So it causes a list.
-             */
+            /* Check that the key belongs to this lock. An owner's entries have the same id in all
+             * locks, so if a proxy mixed up the watches, a deletion in another lock would make this
+             * lock look free. An empty key only makes the client list the queue again. */
             if (!pawli_etcd_decode_id(kv, keys.first.len, key) ||
                 memcmp(kv->key.data, keys.first.data, keys.first.len) != 0)
                 key[0] = '\0';

@@ -1,4 +1,4 @@
-/* URLs of file stores. */
+/* The scheme file://. The URL's path is the folder that stores the locks. */
 #include <stddef.h>
 
 #include "backend/scheme.h"
@@ -7,7 +7,8 @@
 
 #define FORM "file:///DIR or file:///C:/DIR"
 
-/* In "file://tmp/locks", "tmp" would be a host. Ignoring it would select another folder. */
+/* Takes the folder from the URL, and rejects any host but localhost. In "file://tmp/locks", "tmp"
+ * is the host, and ignoring it would silently select the folder /locks. */
 static int parse_folder(struct pawli_url *url, char *host, char *path)
 {
     if ((host[0] != '\0' && !pawli_text_is_word(host, "localhost")) || url->username != NULL ||

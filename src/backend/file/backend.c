@@ -1,8 +1,10 @@
-/* file:///DIR: the ordered recipe on files that the processes of one machine share (folder.h).
+/* The backend for file:///DIR. It runs the ordered recipe on files that the processes of one
+ * machine share (see folder.h).
  *
- * A client runs its requests on its event loop. All requests for one bucket share one lock, read
- * and write. If another process has the bucket locked, they are tried again from a timer, so the
- * loop never waits for it. Nothing notifies waiters: each list says when to list again. */
+ * A client runs its requests on its event loop. For all pending requests of one bucket file, it
+ * locks, reads and writes that file once. If another process has locked the file, the requests are
+ * retried from a timer, so the loop never waits for a file lock. There are no notifications:
+ * waiters poll. */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -30,12 +32,14 @@
 #include "util/map.h"
 #include "util/timers.h"
 
-/* Polls and retries become slower while nothing changes. Windows rounds a timer up by 16 ms. */
+/* The delay between polls or retries starts at the minimum, and grows while nothing changes. On
+ * Windows a timer can take 16 ms longer. */
 #define POLL_MIN_NS (200 * PAWLI_NS_PER_US)
 #define POLL_MAX_NS (20 * PAWLI_NS_PER_MS)
 #define FAR_POLL_MAX_NS (200 * PAWLI_NS_PER_MS)
 #define HANDOFF_NS_PER_ENTRY (6 * PAWLI_NS_PER_US)
-/* A file that stays locked for this long is not merely contended. */
+/* A request that has found its file locked for this long counts as stalled, as behind a stopped
+ * process. It then no longer counts toward the client's limit on requests in flight. */
 #define STALLED_NS (50 * PAWLI_NS_PER_MS)
 #define REJOIN_NS (500 * PAWLI_NS_PER_MS)
 
@@ -69,8 +73,9 @@ static int64_t poll_delay_ns(int64_t unchanged_ns)
     return MIN(POLL_MIN_NS + unchanged_ns / 8, POLL_MAX_NS);
 }
 
-/* If a file was locked and the command timeout has not passed, sets the timer and returns true.
- * Otherwise turns *result into the final result. */
+/* If *result is PAWL_EBUSY, which means that another process has locked a file, sets `timer` for a
+ * retry and returns true. Once the command timeout has passed, it changes *result to PAWL_ENOTREADY
+ * instead. Returns false if *result is final. */
 static bool retry_if_locked(struct file_store *store, int *result, int64_t since_ns,
                             struct pawli_timer *timer)
 {
@@ -103,15 +108,16 @@ static struct pawli_item *find_item(const struct pawli_bucket *bucket,
     return NULL;
 }
 
-/* Revisions keep up with the wall clock in microseconds, like the tokens of Redis. So they also
- * increase after the folder was deleted. */
+/* Returns the revision for the next write. Revisions serve as fencing tokens. They keep up with the
+ * wall clock in microseconds, so they still increase after the folder was deleted. */
 static int64_t next_revision(struct pawli_bucket *bucket)
 {
     bucket->revision = MAX(bucket->revision + 1, pawli_real_ns() / PAWLI_NS_PER_US);
     return bucket->revision;
 }
 
-/* As on etcd, every lease is a new session. Its expiry identifies it. */
+/* Applies a write to an item in memory. The expiry time serves as the entry's `session`, which must
+ * change with every renewal so that the owner's other processes notice the renewal. */
 static void write_item(struct pawli_bucket *bucket, struct pawli_item *item,
                        struct pawli_ordered_request *request)
 {
@@ -181,8 +187,9 @@ static struct pawli_entry entry_of(const struct pawli_bucket *bucket, const stru
     return entry;
 }
 
-/* Each poll reads the whole queue, and so does each handoff. In a long queue, the waiters ahead
- * therefore take a time that grows with both their number and the queue's length. */
+/* Returns the poll delay for a waiter far back in the queue: an estimate of the time that the
+ * waiters ahead need. Each handoff reads the whole queue, so that time grows with both their number
+ * and the queue's length. */
 static int64_t far_poll_delay_ns(const struct pawli_ordered_request *request, int64_t n_ahead)
 {
     int64_t n_holders = (int64_t)pawli_count_holders(request->entries, request->n_entries);
@@ -191,8 +198,9 @@ static int64_t far_poll_delay_ns(const struct pawli_ordered_request *request, in
                FAR_POLL_MAX_NS);
 }
 
-/* Returns false if out of memory. A client that is far from the front lists again later, so that a
- * crowd of waiting processes does not keep the bucket locked. */
+/* Fills in the request's list of the queue, and the delay until the next poll. A client far from
+ * the front polls less often, so that many waiting processes do not keep the file locked. Returns
+ * false if out of memory. */
 static bool list_entries(const struct pawli_bucket *bucket, struct pawli_ordered_request *request,
                          struct pawli_buf *entries)
 {
@@ -218,7 +226,8 @@ static bool list_entries(const struct pawli_bucket *bucket, struct pawli_ordered
     return true;
 }
 
-/* Reads are served from the saved bucket, so they also reflect the other writes of their batch. */
+/* Fills in the entries that the request reads, and calls its callback. The bucket has already been
+ * saved, so the result reflects all writes of the same batch. */
 static void complete_request(const struct pawli_bucket *bucket,
                              struct pawli_ordered_request *request, int result)
 {
@@ -235,7 +244,8 @@ static void complete_request(const struct pawli_bucket *bucket,
     pawli_buf_destroy(&entries);
 }
 
-/* Runs the calls of one bucket. Each completes, or goes back to store->calls. */
+/* Runs all pending requests for one bucket file under one file lock. Each request completes, or
+ * goes back to store->calls for a retry if another process has the file lock. */
 static void run_batch(struct file_store *store, unsigned index, struct pawli_list *batch)
 {
     struct pawli_bucket bucket;
@@ -279,7 +289,8 @@ static size_t count_stalled(const struct file_store *store)
     return n_stalled;
 }
 
-/* Requests that the callbacks submit wait for the next turn of the loop. */
+/* Runs the pending requests, grouped by bucket file. Requests that their callbacks submit wait for
+ * the next loop iteration. */
 static void run_calls(struct pawli_timer *timer)
 {
     struct file_store *store = PAWLI_CONTAINER(timer, struct file_store, call_timer);
@@ -296,7 +307,8 @@ static void run_calls(struct pawli_timer *timer)
     pawli_ordered_set_stalled(&store->ordered, count_stalled(store));
 }
 
-/* FNV-1a barely mixes the last byte into its high bits, so this uses the low ones. */
+/* Returns the index of the file that stores a lock. It uses the low bits of the hash, because
+ * FNV-1a barely mixes a name's last byte into the high bits. */
 static unsigned bucket_of(const struct pawli_name *name)
 {
     return (unsigned)(pawli_hash(PAWLI_HASH_START, name->text, name->len) % PAWLI_N_BUCKETS);
@@ -325,7 +337,8 @@ static const struct pawli_ordered_transport transport = {
 
 /* ---- The store ---- */
 
-/* Checking the folder takes the place of connecting. */
+/* Checks the folder, and reports the result as other backends report the state of their connection.
+ * After an error the check is repeated from the timer. */
 static void join_folder(struct pawli_timer *timer)
 {
     struct file_store *store = PAWLI_CONTAINER(timer, struct file_store, join_timer);
@@ -399,13 +412,14 @@ static void file_close(struct pawli_store *base)
 
 /* ---- List, init and diagnose ---- */
 
-/* One step of an administrative call. Like a request, it is tried again while a file is locked. */
+/* One step of list, init or diagnose. It is retried while another process has locked a file that it
+ * needs. */
 struct admin_job {
     struct pawli_job job;
     int (*attempt)(struct admin_job *job, struct pawli_folder *folder);
     unsigned bucket;
     int64_t min_revision;
-    struct pawli_buf names; /* of the locks in the visited buckets, each with its NUL */
+    struct pawli_buf names; /* the lock names found so far, each with its NUL */
     char path[PAWLI_DETAIL_LEN];
     bool is_private;
 
@@ -450,7 +464,8 @@ static bool is_first_of_its_lock(const struct pawli_bucket *bucket, size_t index
     return first == index;
 }
 
-/* Collects the bucket's lock names, and raises its revision to min_revision. */
+/* Appends the lock names of one bucket file to job->names, for list. Also raises the file's
+ * revision to job->min_revision, which is how init applies a token offset. */
 static int visit_bucket(struct admin_job *job, struct pawli_folder *folder)
 {
     struct pawli_bucket bucket;
@@ -497,7 +512,8 @@ static int raise_floor(struct admin_job *job, struct pawli_folder *folder)
 static int file_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags)
 {
     struct admin_job job = { 0 };
-    int rc = visit_all_buckets(admin, &job); /* finds a damaged one before anything is written */
+    /* First only read the bucket files, to find a damaged one before anything is written. */
+    int rc = visit_all_buckets(admin, &job);
 
     (void)flags;
     job.min_revision = (int64_t)token_offset;

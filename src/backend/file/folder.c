@@ -1,11 +1,13 @@
-/* Reads and writes the files of folder.h. They never leave the machine, so numbers are stored in
- * its byte order.
+/* Reads and writes the files that folder.h describes. They never leave the machine, so numbers are
+ * stored in the native byte order.
  *
- * A bucket is a header and a body. A save writes the new body beside the old one, and then replaces
- * the header with one small write. So a process that is killed at any point leaves a valid bucket.
+ * A bucket file has a header and a body. A save writes the new body beside the old one, and then
+ * replaces the header with one small write. A process that is killed at any point therefore leaves
+ * a valid bucket.
  *
- * Buckets are not flushed, because a reboot ends all locks. But tokens must keep increasing, even
- * if the clock is then behind. So the state reserves revisions ahead, and is flushed each time. */
+ * Buckets are not flushed to disk, because a reboot ends all locks. But fencing tokens must keep
+ * increasing after a reboot, even if the clock is then behind. The state file therefore reserves a
+ * range of revisions in advance, and is flushed for each reservation. */
 #include "backend/file/folder.h"
 
 #include <stdbool.h>
@@ -27,24 +29,28 @@
 #define STATE "pawl-state"
 #define CLIENTS "pawl-clients"
 #define NEW_BUCKET "pawl-new"
-/* Revisions follow the wall clock in microseconds, so this is one flush in ten minutes. */
+/* How many revisions one flush of the state file reserves. Revisions follow the wall clock in
+ * microseconds, so this means one flush in ten minutes. */
 #define RESERVED_REVISIONS INT64_C(600000000)
 #define BODY_MAX (INT64_C(1) << 30)
-/* An item is stored as its three numbers, and then its three strings with their NULs. */
+/* In a file, a struct pawli_item is stored as its three numbers, which have this size, followed by
+ * its three strings with their NULs. */
 #define ITEM_NUMBERS_SIZE offsetof(struct pawli_item, name)
 
-/* The start of the state and of a bucket's header. */
+/* The first bytes of the state file and of each bucket file. They reveal damage or another format
+ * version. */
 struct seal {
     char format[8];
-    uint64_t checksum; /* of the rest of that struct */
+    uint64_t checksum; /* covers the rest of the struct that begins with this seal */
 };
 
 struct state {
     struct seal seal;
     char boot_id[sizeof((struct pawli_boot *)NULL)->id];
-    int64_t floor;   /* the first revision of a new bucket */
-    int64_t ceiling; /* no revision is greater */
-    int64_t flushed; /* a ceiling that has reached the disk. Revisions up to it may be used. */
+    int64_t floor;   /* the revision at which a new bucket file starts */
+    int64_t ceiling; /* the highest reserved revision; after a reboot, tokens continue above it */
+    /* The highest `ceiling` that is known to be on disk. Only revisions up to it may be used. */
+    int64_t flushed;
 };
 
 struct header {
@@ -58,7 +64,8 @@ struct header {
 
 /* ---- Errors and checksums ---- */
 
-/* Passes on the result of a platform function, and explains an error. */
+/* Returns `rc`, the result of a file operation. If it is an error, first describes it in
+ * folder->detail. */
 static int explain_result(struct pawli_folder *folder, const char *action, const char *name, int rc)
 {
     char reason[PAWLI_ERROR_TEXT_LEN];
@@ -74,7 +81,8 @@ static int explain_result(struct pawli_folder *folder, const char *action, const
     return rc;
 }
 
-/* Nothing shows who holds the locks of a damaged file, so it must not count as empty. */
+/* Reports a damaged file as an error. Treating the file as empty could grant locks that are still
+ * held. */
 static int fail_damaged(struct pawli_folder *folder, const char *name)
 {
     (void)snprintf(folder->detail, sizeof folder->detail,
@@ -90,7 +98,8 @@ static int fail_out_of_memory(struct pawli_folder *folder)
     return PAWL_ENOMEM;
 }
 
-/* It runs over the whole bucket while that is locked, so it takes eight bytes at a time. */
+/* Returns a checksum that detects damage. It takes eight bytes at a time for speed, because it runs
+ * over a whole bucket while the file is locked. */
 static uint64_t checksum(const void *data, size_t len)
 {
     const char *at = data;
@@ -104,7 +113,8 @@ static uint64_t checksum(const void *data, size_t len)
     return pawli_hash(sum, at, len);
 }
 
-/* `size` is that of the struct which begins with `seal`. */
+/* Computes the format tag and checksum for the struct that begins with `seal` and has `size`
+ * bytes. */
 static struct seal seal_for(const struct seal *seal, size_t size)
 {
     return (struct seal){ FORMAT, checksum(seal + 1, size - sizeof *seal) };
@@ -117,7 +127,8 @@ static int write_sealed(struct pawli_folder *folder, struct pawli_file file, con
     return explain_result(folder, "write", name, pawli_file_write(file, 0, seal, size));
 }
 
-/* Returns PAWLI_FILE_MISSING if the file is empty. */
+/* Reads the struct of `size` bytes at the start of a file, and verifies its format and checksum.
+ * Returns 0, an error, or PAWLI_FILE_MISSING if the file is empty. */
 static int read_sealed(struct pawli_folder *folder, struct pawli_file file, const char *name,
                        struct seal *ret_seal, size_t size)
 {
@@ -133,7 +144,8 @@ static int read_sealed(struct pawli_folder *folder, struct pawli_file file, cons
     return 0;
 }
 
-/* Unlocks first, because a child that was forked meanwhile would keep the lock after the close. */
+/* Unlocks the file explicitly before closing it. A child that was forked meanwhile shares the
+ * descriptor, and would keep the file locked after a mere close. */
 static void unlock_and_close(struct pawli_file *file)
 {
     if (file->handle != PAWLI_NO_FILE.handle)
@@ -150,7 +162,7 @@ static int open_and_lock(struct pawli_folder *folder, const char *name, bool cre
     return rc != 0 ? rc : explain_result(folder, "lock", name, pawli_file_lock(*ret_file, true));
 }
 
-/* Returns 0, PAWLI_FILE_MISSING or an error. */
+/* Checks whether a file exists in the folder. Returns 0, PAWLI_FILE_MISSING or an error. */
 static int find_file(struct pawli_folder *folder, const char *name)
 {
     struct pawli_file file = PAWLI_NO_FILE;
@@ -166,7 +178,8 @@ static void name_bucket(unsigned index, char ret_name[PAWLI_BUCKET_NAME_SIZE])
     (void)snprintf(ret_name, PAWLI_BUCKET_NAME_SIZE, "pawl-%02x", index % PAWLI_N_BUCKETS);
 }
 
-/* Without `create`, it may return PAWLI_FILE_MISSING. No other client may be using the file. */
+/* Writes a bucket file without entries. It takes no file lock, so no other client may be using the
+ * file. Returns PAWLI_FILE_MISSING if the file does not exist and `create` is false. */
 static int write_empty_bucket(struct pawli_folder *folder, const char *name, bool create,
                               int64_t revision)
 {
@@ -183,7 +196,7 @@ static int write_empty_bucket(struct pawli_folder *folder, const char *name, boo
     return rc;
 }
 
-/* ---- The state ---- */
+/* ---- The state file ---- */
 
 struct locked_state {
     struct pawli_file file;
@@ -195,9 +208,9 @@ static int write_state(struct pawli_folder *folder, struct locked_state *locked)
     return write_sealed(folder, locked->file, STATE, &locked->state.seal, sizeof locked->state);
 }
 
-/* The buckets have expiry times on a clock that has restarted, and may lack their last writes. They
- * are emptied and not deleted, because a folder with mode 1777 lets only a file's owner delete it.
- */
+/* Empties all bucket files after a reboot. Their expiry times refer to a clock that has restarted,
+ * and they may lack their last writes. They are not deleted, because in a folder with mode 1777
+ * only a file's owner may delete it. */
 static int discard_earlier_boot(struct pawli_folder *folder, struct locked_state *locked)
 {
     locked->state.floor = locked->state.ceiling;
@@ -214,8 +227,10 @@ static int discard_earlier_boot(struct pawli_folder *folder, struct locked_state
     return write_state(folder, locked);
 }
 
-/* Some containers have a boot id of their own. Such a process must not discard the locks of running
- * ones. File locks end with the kernel, so any other client proves that there was no reboot. */
+/* Takes this client's shared lock on pawl-clients. If the boot id has changed, it first discards
+ * the old locks, but only if no other client has that file locked. Some containers have a boot id
+ * of their own, and must not discard the locks of running processes. No file lock survives a
+ * reboot, so another client's file lock proves that the entries are from this boot. */
 static int register_client(struct pawli_folder *folder, struct locked_state *locked)
 {
     struct pawli_file clients = PAWLI_NO_FILE;
@@ -252,7 +267,8 @@ static int check_file_system(struct pawli_folder *folder, const char *path)
     return MIN(rc, 0);
 }
 
-/* Checks the folder or, if it is missing, the nearest parent in which it would be created. */
+/* Checks that the folder is writable and on a local disk, without creating anything. If the folder
+ * is missing, checks its nearest existing parent. */
 static int check_unused_folder(struct pawli_folder *folder)
 {
     char *path = strdup(folder->path);
@@ -283,8 +299,9 @@ static int prepare_folder(struct pawli_folder *folder)
     return rc;
 }
 
-/* Joins the folder each time, because it may have been deleted since the last time. The caller
- * passes the file to unlock_and_close() in every case. */
+/* Locks and reads the state file. Each call also creates the folder and registers this client,
+ * because the folder may have been deleted since the last call. The caller must pass
+ * ret_locked->file to unlock_and_close(), even after an error. */
 static int lock_state(struct pawli_folder *folder, struct locked_state *ret_locked)
 {
     struct state *state = &ret_locked->state;
@@ -305,8 +322,9 @@ static int lock_state(struct pawli_folder *folder, struct locked_state *ret_lock
     return register_client(folder, ret_locked);
 }
 
-/* A process can die between its write and its flush. Others must then not rely on the new ceiling,
- * so a second write records that the flush has returned. */
+/* Writes the state file and flushes it to disk. A process can die between the write and the flush,
+ * and other processes must then not use the newly reserved revisions. A second write therefore
+ * records that the flush has completed. */
 static int flush_state(struct pawli_folder *folder, struct locked_state *locked)
 {
     int rc = write_state(folder, locked);
@@ -319,7 +337,8 @@ static int flush_state(struct pawli_folder *folder, struct locked_state *locked)
     return write_state(folder, locked);
 }
 
-/* Makes sure that `revision` is reserved on disk, and raises the floor to at least `floor`. */
+/* Makes sure that `revision` is reserved on disk, so that tokens after a reboot are higher. Also
+ * raises the revision at which new bucket files start to at least `floor`. */
 static int reserve_revisions(struct pawli_folder *folder, int64_t revision, int64_t floor)
 {
     struct locked_state locked;
@@ -370,7 +389,8 @@ int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor)
 
 /* ---- Buckets ---- */
 
-/* A bucket gets its name only once it has a header. So an empty one is damaged, and not new. */
+/* Creates a bucket file under a temporary name, and renames it once it has a header. An empty
+ * bucket file is therefore always damaged, and never one that is just being created. */
 static int write_new_bucket(struct pawli_folder *folder, const char *name, int64_t revision)
 {
     int rc =
@@ -384,8 +404,8 @@ static int write_new_bucket(struct pawli_folder *folder, const char *name, int64
     return rc;
 }
 
-/* The lock on the state keeps two processes from creating the same bucket. The second would replace
- * the file in which the first has just stored a grant. */
+/* Creates a bucket file if it is missing. The lock on the state file keeps two processes from both
+ * creating it. The second would replace the file in which the first has just stored a grant. */
 static int create_bucket(struct pawli_folder *folder, const char *name)
 {
     struct locked_state locked;
@@ -408,7 +428,8 @@ static const char *take_string(const char **at, const char *end)
     return nul != NULL ? text : NULL;
 }
 
-/* Points the items into the body. Returns false if it is malformed. */
+/* Parses bucket->body into bucket->items, and skips expired items. Their strings point into the
+ * body. Returns false if the body is malformed. */
 static bool decode_items(struct pawli_bucket *bucket)
 {
     const char *at = pawli_buf_data(&bucket->body), *end = at + pawli_buf_len(&bucket->body);
@@ -444,12 +465,14 @@ static bool encode_items(const struct pawli_bucket *bucket, struct pawli_buf *bo
             !append_string(body, item->key) || !append_string(body, item->value))
             return false;
     }
-    return pawli_buf_reserve(body, 1) != NULL; /* an empty body has data too */
+    /* Allocate the buffer even for an empty body, so that it has a valid data pointer. */
+    return pawli_buf_reserve(body, 1) != NULL;
 }
 
-/* A reboot goes unnoticed if the state was deleted, or if the boot id repeats, as under Wine. The
- * entries would then outlive their leases by the earlier uptime. So if the last write seems to lie
- * ahead, it counts as made now. Each entry then ends within one lease. */
+/* Handles a bucket whose last write seems to be in the future, which means that a reboot has
+ * restarted the clock. A reboot goes unnoticed if the state file was deleted, or if the boot id
+ * repeats, as under Wine. The entries would then outlive their leases by the earlier uptime.
+ * Shifting their expiry, as if the last write had just happened, ends each within one lease. */
 static void adopt_restarted_clock(struct pawli_bucket *bucket)
 {
     for (size_t i = 0; i < bucket->n_items; i++)
@@ -506,7 +529,9 @@ static int write_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket
     header.body_len = (int64_t)pawli_buf_len(&body);
     header.body_checksum = checksum(pawli_buf_data(&body), pawli_buf_len(&body));
     if (header.body_offset + header.body_len >
-        bucket->body_offset) /* no room before the old body */
+        /* Never overwrite the old body, which must survive an interrupted write. If the new body
+         * does not fit before it, put the new body after it. */
+        bucket->body_offset)
         header.body_offset = bucket->body_offset + bucket->body_len;
     rc = pawli_file_write(bucket->file, header.body_offset, pawli_buf_data(&body),
                           pawli_buf_len(&body));
@@ -536,8 +561,8 @@ int pawli_bucket_begin(struct pawli_folder *folder, unsigned index, size_t n_new
     }
     if (rc != 0)
         return rc == PAWLI_FILE_MISSING ? 0 : rc;
-    /* Read the clock only under the lock. With an earlier time, this process could renew an entry
-     * that another one has meanwhile seen as expired, and has granted the lock to its successor. */
+    /* Read the clock only after locking the file. With an earlier time, this process could renew an
+     * entry after another process has seen it expire and has taken the lock. */
     ret_bucket->now_ns = pawli_boot_ns() - folder->boot.clock_offset_ns;
     return read_bucket(folder, ret_bucket, n_new);
 }

@@ -1,12 +1,15 @@
-/* The files of a file store. The folder may have other files too, so each name begins with "pawl-".
+/* The files in the folder of a file:// store. The folder may also have other files, so each name
+ * begins with "pawl-".
  *
- *     00 to ff  The buckets. Each has the entries of the locks whose names hash to it.
- *     state     The boot that wrote the buckets, and the bounds of revisions. Only it is flushed.
- *     clients   Empty. Every open client has a shared lock on it.
+ * - pawl-00 to pawl-ff are the buckets. Each has the queue entries of the locks whose names hash to
+ *   it.
+ * - pawl-state has the id of the boot in which the buckets were written, and the bounds of the
+ *   revisions, which serve as fencing tokens. It is the only file that is flushed to disk.
+ * - pawl-clients is empty. Every open client has a shared file lock on it.
  *
- * A file is read and written only under its exclusive lock, which a process keeps for one
- * operation. No function waits for a lock: it returns PAWL_EBUSY, and changes nothing. After that
- * result or any error, folder->detail explains it, and no entry has changed. */
+ * A file is read and written only under its exclusive file lock, which a process keeps for one
+ * operation. No function waits for a file lock: it returns PAWL_EBUSY instead. After PAWL_EBUSY or
+ * any error, folder->detail has the explanation, and no entry has changed. */
 #ifndef PAWLI_BACKEND_FILE_FOLDER_H
 #define PAWLI_BACKEND_FILE_FOLDER_H
 
@@ -24,15 +27,20 @@
 struct pawli_folder {
     const char *path;
     char detail[PAWLI_DETAIL_LEN];
-    bool is_private; /* to a container; known after a successful check */
+    /* The folder is on a container's own file system, so other containers do not see its locks.
+     * Valid after pawli_folder_check() has succeeded. */
+    bool is_private;
 
-    /* Private. */
-    struct pawli_file clients; /* PAWLI_NO_FILE until the client has joined */
+    /* Private to folder.c. */
+    /* The file pawl-clients, with this client's shared lock. PAWLI_NO_FILE until
+     * pawli_folder_join(). */
+    struct pawli_file clients;
     struct pawli_boot boot;
-    int64_t ceiling; /* revisions up to this one are known to be reserved on disk */
+    int64_t ceiling; /* revisions up to this one are reserved on disk, and need no further flush */
 };
 
-/* One entry. The strings belong to the bucket or, until it is saved, to the caller. */
+/* One queue entry in a bucket file. The strings belong to the bucket. Those of a new or changed
+ * item belong to the caller until the bucket is saved. */
 struct pawli_item {
     int64_t created;
     int64_t version;
@@ -42,34 +50,40 @@ struct pawli_item {
     const char *value;
 };
 
-/* A bucket's contents in memory. */
+/* The contents of one bucket file in memory: the entries of all locks whose names hash to it. */
 struct pawli_bucket {
-    int64_t now_ns;           /* when it was locked */
-    int64_t written_ns;       /* when it last changed */
-    int64_t revision;         /* of the last write. Raising it makes the bucket need a save. */
-    struct pawli_item *items; /* those that have not expired, in creation order */
+    int64_t now_ns;     /* when this process locked the file; entries expire against it */
+    int64_t written_ns; /* when the file was last written */
+    /* The revision of the last write. pawli_bucket_finish() saves the bucket only if this has
+     * changed. */
+    int64_t revision;
+    struct pawli_item *items; /* the entries that have not expired, in creation order */
     size_t n_items;
 
-    /* Private. */
+    /* Private to folder.c. */
     char name[PAWLI_BUCKET_NAME_SIZE];
     struct pawli_file file;
     int64_t saved_revision, body_offset, body_len;
     struct pawli_buf body;
 };
 
-/* `path` is borrowed. */
+/* Initializes the struct without I/O. `path` is not copied, and must outlive `folder`. */
 void pawli_folder_init(struct pawli_folder *folder, const char *path);
 void pawli_folder_destroy(struct pawli_folder *folder);
-/* Joins the folder if it is in use. Otherwise checks that it could be used, and creates nothing. */
+/* Checks that the folder is usable. If it already has pawl's state file, registers this client as
+ * pawli_folder_join() does. Otherwise it creates nothing. */
 int pawli_folder_check(struct pawli_folder *folder);
-/* Creates and checks the folder, and discards the entries of an earlier boot. The other functions
- * do this first if it has not succeeded yet, unless they only find a bucket missing. */
+/* Registers this client in the folder. Creates and checks the folder, and discards the entries from
+ * before a reboot. The other functions do this when they need it, but not merely to find that a
+ * bucket is missing. */
 int pawli_folder_join(struct pawli_folder *folder);
-/* Makes the revisions of buckets that do not exist yet greater than `floor`. */
+/* Makes the revisions, and so the fencing tokens, of all buckets that are created later greater
+ * than `floor`. */
 int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor);
 
-/* Locks and reads a bucket, with room for `n_new` more items. If n_new is 0, a missing bucket is
- * empty and stays missing. Call pawli_bucket_finish() and pawli_bucket_destroy() in every case. */
+/* Locks and reads a bucket file, and allocates room for `n_new` more items. If n_new is 0, a
+ * missing file counts as empty and is not created. Call pawli_bucket_finish() and
+ * pawli_bucket_destroy() even after an error. */
 int pawli_bucket_begin(struct pawli_folder *folder, unsigned index, size_t n_new,
                        struct pawli_bucket *ret_bucket);
 /* Saves the bucket if `result` is 0 and it has changed, and unlocks it. The items stay readable.

@@ -1,11 +1,11 @@
-/* URLs of in-memory stores. */
+/* The scheme memory://, for locks that exist only inside one process. */
 #include <string.h>
 
 #include "backend/scheme.h"
 #include "backend/url.h"
 #include "util/text.h"
 
-/* The name of an in-memory store takes the place of the host, and may be empty. */
+/* Parses the NAME in memory://NAME, which may be empty, and stores it as the URL's host. */
 static int parse_store_name(struct pawli_url *url, char *name, char *path)
 {
     size_t len = strlen(name);

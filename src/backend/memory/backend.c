@@ -1,7 +1,8 @@
-/* memory://[NAME]: the ordered recipe on queues in this process's memory.
+/* The backend for memory://[NAME]. It runs the ordered recipe on queues in this process's memory.
  *
  * All clients share one table, which a mutex protects and which is never freed. A client runs its
- * requests on its own event loop. A change posts the watchers of the entry to their loops. */
+ * requests on its own event loop. When an entry changes, a task is posted to the event loop of each
+ * client that watches the entry. */
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -33,14 +34,16 @@ struct table {
     struct pawli_mutex mutex;
     unsigned generation;
     bool has_warned;
-    int64_t revision; /* of the last write. It keeps up with the wall clock in microseconds. */
+    /* The revision of the last write, from which fencing tokens come. It keeps up with the wall
+     * clock in microseconds. */
+    int64_t revision;
     struct pawli_list queues;
     struct pawli_map queues_by_name;
-    struct pawli_map items_by_key; /* of all queues */
-    struct pawli_timers expiries;  /* run whenever the table is locked */
+    struct pawli_map items_by_key; /* the entries of all queues, by queue and key */
+    struct pawli_timers expiries;  /* delete expired entries; run each time the mutex is taken */
 };
 
-/* Exists while it has entries. */
+/* The queue of one lock. It is freed when its last entry is removed. */
 struct queue {
     struct table *table;
     struct pawli_list link;
@@ -50,7 +53,7 @@ struct queue {
 };
 
 struct item {
-    struct pawli_entry entry; /* owns its value */
+    struct pawli_entry entry; /* entry.value is allocated, and is freed with the item */
     struct queue *queue;
     struct pawli_list link;
     struct pawli_map_node node;
@@ -63,17 +66,19 @@ struct memory_store {
     struct table *table;
     char name[sizeof((struct pawli_endpoint *)NULL)->host];
     struct pawli_list requests;
-    struct pawli_timer timer; /* runs the requests */
+    struct pawli_timer timer; /* runs the submitted requests on the event loop */
     size_t n_watches;
 };
 
 struct watcher {
     struct memory_store *store;
     struct pawli_ordered_watch *watch;
-    struct pawli_timer timer; /* makes the item expire on time */
+    /* Fires when the watched item expires. Without it, the item would stay until the next
+     * request. */
+    struct pawli_timer timer;
 
     /* Protected by the table's mutex. */
-    struct pawli_list link; /* in item.watchers, unless it is posted */
+    struct pawli_list link; /* in item.watchers, except while `task` is posted to the loop */
     struct pawli_task task;
     bool is_posted;
 };
@@ -83,7 +88,7 @@ static struct memory_store *memory_of(const struct pawli_store *store)
     return PAWLI_CONTAINER(store, struct memory_store, ordered.base);
 }
 
-/* ---- The table. These functions need its mutex. ---- */
+/* ---- The shared table. Callers of these functions must hold its mutex. ---- */
 
 static void post_watcher(struct watcher *watcher)
 {
@@ -189,8 +194,8 @@ static struct item *add_item(struct memory_store *store,
     return item;
 }
 
-/* Creates the item if it is NULL. Each renewal gives it a new session, as on etcd: that is how the
- * recipe notices that another client of the same owner has renewed the entry. */
+/* Writes the request's value to `item`, or to a new item if that is NULL. Each renewal changes the
+ * entry's `session`, which is how the owner's other clients notice the renewal. */
 static int write_item(struct memory_store *store, struct item *item,
                       struct pawli_ordered_request *request)
 {
@@ -217,8 +222,9 @@ static int write_item(struct memory_store *store, struct item *item,
     return 0;
 }
 
-/* Copies what READ, LIST and CREATE return, because another thread may change it during done.
- * request->entries is one allocation: the entries, and then their values. */
+/* Copies the entries that a READ, LIST or CREATE returns, because another thread may change the
+ * table while the request's callback runs. request->entries is one allocation: the entries, and
+ * then their values. */
 static int copy_entries(struct memory_store *store, struct pawli_ordered_request *request)
 {
     struct queue *queue = find_queue(store, request->name, false);
@@ -293,7 +299,8 @@ static void unlock_table(struct memory_store *store)
     pawli_mutex_unlock(&store->table->mutex);
 }
 
-/* Callbacks run without the mutex. Requests that they submit wait for the next turn of the loop. */
+/* Runs the submitted requests. Their callbacks run without the table's mutex, and requests that the
+ * callbacks submit wait for the next loop iteration. */
 static void run_requests(struct pawli_timer *timer)
 {
     struct memory_store *store = PAWLI_CONTAINER(timer, struct memory_store, timer);
@@ -323,7 +330,8 @@ static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_requ
     return 0;
 }
 
-/* Fires the watch, or waits for the item's next change. */
+/* Fires the watch if its entry is gone, or has been downgraded and the watch asks for that.
+ * Otherwise registers the watch for the entry's next change. */
 static void check_watch(struct pawli_task *task)
 {
     struct watcher *watcher = PAWLI_CONTAINER(task, struct watcher, task);
@@ -346,6 +354,7 @@ static void check_watch(struct pawli_task *task)
         pawli_watch_fired(watch, is_gone ? PAWLI_WATCH_GONE : PAWLI_WATCH_SHARED);
 }
 
+/* Deletes the expired entries, which lock_table() does as a side effect. */
 static void run_expiries(struct pawli_timer *timer)
 {
     struct memory_store *store = PAWLI_CONTAINER(timer, struct watcher, timer)->store;
@@ -394,8 +403,9 @@ static const struct pawli_ordered_transport transport = {
 
 /* ---- The backend ---- */
 
-/* Another thread may have held the table's mutex during a fork, and it would never be unlocked in
- * the child. So a forked child starts with a new, empty table. */
+/* Returns the process's table of locks, or NULL if out of memory. A forked child has another
+ * `generation`, and gets a new, empty table: another thread may have held the old table's mutex
+ * during the fork, and would never unlock it in the child. */
 static struct table *get_table(unsigned generation)
 {
     static struct table *_Atomic current;

@@ -1,4 +1,4 @@
-/* Inspects, revokes and lists locks. */
+/* Inspects, revokes and lists the locks of the stores that use the ordered recipe. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -22,7 +22,9 @@ struct query {
     struct pawli_ordered_request request;
     struct pawli_ordered_store *store;
     struct pawli_query *query;
-    int64_t last_holder_created; /* its creation revision; spares waiters that move up meanwhile */
+    /* The creation revision of the last holder when the revocation began. Later entries are not
+     * revoked, even if they get the lock while the revocation runs. */
+    int64_t last_holder_created;
     bool matched;
 };
 
@@ -111,7 +113,8 @@ static int describe_lock(const struct query *q, size_t n_holders)
     return 0;
 }
 
-/* Returns false if the entry is already revoked. Otherwise continues or finishes the query. */
+/* Starts to revoke or delete one holder's entry, or ends the query with an error. Returns false,
+ * and does nothing, if the entry is already revoked and is not to be deleted. */
 static bool revoke_entry(struct query *q, const struct pawli_entry *entry)
 {
     struct pawli_record record;
@@ -119,7 +122,8 @@ static bool revoke_entry(struct query *q, const struct pawli_entry *entry)
     unsigned needed = native ? PAWL_FORCE_NOW : PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN;
 
     q->request.entry = *entry;
-    /* An entry without holds only serves a minimum hold, so nobody is working under it. */
+    /* An entry without holds has been released, and stays only for its minimum hold time. Nobody
+     * works under it, so it can be deleted even without PAWL_FORCE_NOW. */
     if ((q->query->flags & needed) == needed || (native && record.n_holds == 0)) {
         submit(q, PAWLI_ORDERED_REMOVE);
     } else if (!native) {
@@ -155,7 +159,9 @@ static void revoke_next_holder(struct query *q, size_t n_holders)
     finish(q, q->matched ? 0 : PAWL_ENOTHELD, NULL);
 }
 
-/* Where owners can re-enter from another client, an entry's key begins like its owner. */
+/* Reports `entries` as the holders, for admission control. It needs only the start of each owner's
+ * id, and only on stores that allow re-entry from another client. On those stores an entry's key
+ * begins with that part of the id, so the values need not be read. */
 static int describe_holders(struct pawli_query *query, const struct pawli_entry *entries,
                             size_t n_entries)
 {
@@ -176,9 +182,9 @@ static int describe_holders(struct pawli_query *query, const struct pawli_entry 
     return 0;
 }
 
-/* Listing a long queue is expensive. But while this client has a waiter in it, every holder is
- * among the entries that were ahead of that waiter. Returns false if the view does not have them.
- */
+/* Completes a query for the holders from the cached queue, because listing a long queue is
+ * expensive. While this client has a waiter in the queue, every holder is among the entries ahead
+ * of that waiter, so all of those are reported. Returns false if they are not cached. */
 static bool finish_from_view(struct query *q)
 {
     const struct pawli_entry *entries;
@@ -213,18 +219,19 @@ static void query_holders(struct query *q)
                                                  .only_holders = true,
                                                  .done = on_holders_reply };
     if (q->store->transport->reports_grants) {
-        /* Such a store lists only the front of a queue. That is cheap, but the view is incomplete.
-         */
+        /* PostgreSQL lists only the front of a queue. The cached queue may therefore lack the
+         * current holders, but a new list is cheap. */
         submit(q, PAWLI_ORDERED_LIST);
     } else if (q->query->needs_reply || !finish_from_view(q)) {
-        /* Reading an entry that does not exist is the cheapest way to get a reply. */
+        /* Get a reply from the store before using the cached queue. The cheapest request for that
+         * is to read an entry that does not exist. */
         q->request.id = "00000000000000000000000000000000";
         submit(q, PAWLI_ORDERED_READ);
     }
 }
 
-/* A holder with another format version must not pass for another library's, because operators are
- * advised to delete those. */
+/* Returns whether a release of pawl with another data format holds the lock. Such a lock must not
+ * be reported as another library's, because operators are advised to delete those. */
 static bool has_unreadable_holder(const struct pawli_ordered_request *request)
 {
     size_t n_holders = pawli_count_holders(request->entries, request->n_entries);

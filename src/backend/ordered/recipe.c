@@ -1,28 +1,33 @@
 /* Acquires, renews and releases locks on an ordered queue of entries. See docs/ordered-recipe.md.
  *
- * A contender manages one owner's entry in one lock. It keeps a copy of the entry and has at most
- * one request in flight. Every write is a compare-and-swap, and after a failed one the entry is
- * read again. That resolves lost replies and races with the owner's other processes in the same
- * way. Waiting contenders do not read the queue: the lock's view (view.h) notifies them.
+ * A contender manages one owner's entry in the queue of one lock. The entry's value lists the
+ * owner's holds, one for each acquire. The contender keeps a copy of the entry and has at most one
+ * request in flight. Every write is a compare-and-swap, and after a failed write the contender
+ * reads the entry again. That one rule handles both lost replies and races with the owner's other
+ * processes. Waiting contenders do not each read the queue: they share a cached copy, the view
+ * (view.h), which notifies them.
  *
- * Calls from the engine only record what is wanted and schedule a step, so they never re-enter.
+ * Calls from the engine only record what is wanted and schedule step(), so step() is never
+ * re-entered.
  *
  * These invariants hold after every step of a contender. check_invariants() tests them.
  *
- * 1. The state matches the copy. An ABSENT contender has no copy, and one that is QUEUED, BLOCKED,
- *    HOLDING or RECHECKING has one. Only the last two have a token. Only the first two are waiters
- *    of the view.
- * 2. While the entry of a granted hold exists, it holds the lock: a list with that entry had no
- *    conflicting entry left ahead of it.
- * 3. A hold counts its lease only from an acknowledged write that listed it in the current entry.
- * 4. A write that replaces the lease of an entry with holds covers every deadline that a handle may
- *    have been given, in any process. So does a shared lease that the transport uses instead.
- * 5. The hold that a request in flight adds or drops is not finished before the reply.
- * 6. An unfinished hold is granted, or has something that will move it on: a request in flight, a
- *    timer, or, while it is acquiring, a place in the backlog or among the view's waiters.
- * 7. A hold that is leaving, and a renewal, wait for nothing but a reply or the delay of a retry.
- * 8. Whatever a contender waits in makes progress. The backlog has a request in flight or a timer.
- *    The view has a timer, or a list is in flight or requested. */
+ * 1. The state matches the copy of the entry. An ABSENT contender has no copy, and one that is
+ *    QUEUED, BLOCKED, HOLDING or RECHECKING has one. Only HOLDING and RECHECKING have a token. Only
+ *    QUEUED and BLOCKED are waiters of the view.
+ * 2. While the entry of a granted hold exists, it holds the lock: a list of the queue contained
+ *    that entry, and no conflicting entry was left ahead of it.
+ * 3. A hold counts its lease only from an acknowledged write that stored the hold in the current
+ *    entry.
+ * 4. If a write replaces the lease of an entry with holds, the new lease lasts until every deadline
+ *    that a handle may have been given, in any process. This also applies if the transport uses a
+ *    shared lease.
+ * 5. While a request that adds or drops a hold is in flight, that hold is not finished (freed).
+ * 6. No hold is forgotten. An unfinished hold is granted, or its contender has a request in flight
+ *    or a timer. An acquiring hold may instead wait in the backlog or in the view.
+ * 7. A release, a withdrawal and a renewal wait only for a reply or for the delay before a retry.
+ * 8. The backlog and the view make progress while a contender waits in them. The backlog has a
+ *    request in flight or a timer. The view has a timer, or a list is in flight or requested. */
 #include "backend/ordered/recipe.h"
 
 #include <inttypes.h>
@@ -52,39 +57,56 @@
 #include "util/random.h"
 #include "util/timers.h"
 
-/* An acquire is sent only below this number of requests in flight. Renewals and releases are
- * sent at once, so they never wait behind more acquires than this. Renewals do not count: thousands
- * can be due together, and no acquire would start until they were done. */
+/* A new acquire is sent only while fewer than this many requests are in flight. Renewals and
+ * releases are always sent at once, so an overload puts at most this many acquires ahead of them.
+ * Renewals do not count toward the limit: thousands can be due together, and would block all
+ * acquires until they were done. */
 #define IN_FLIGHT_MAX 128
-/* Acquires that have waited longer in the backlog yield to newer ones. Otherwise, under a lasting
- * overload, each would be sent just before its timeout, and none would succeed. */
+/* An unsent acquire that has waited longer than this lets newer acquires go first. In strict order,
+ * a lasting overload would send each acquire just before its timeout, and none would succeed. */
 #define BACKLOG_DELAY_MAX_NS (1000 * PAWLI_NS_PER_MS)
-/* A view learns of a release within this time and two round trips, also if it polls. */
+/* A client's cached copy of a queue shows a release within this time plus two round trips, even on
+ * a store that has to be polled. */
 #define VIEW_LAG_MAX_NS (500 * PAWLI_NS_PER_MS)
-/* How far the clocks of two clients may differ without shortening a minimum hold. */
+/* A client deletes an entry whose minimum hold time is overdue by more than this. Clocks that
+ * differ by less therefore cannot shorten a minimum hold. */
 #define CLOCK_SKEW_MS 5000
-/* How often an acquire checks whether its owner's closed entry has gone. */
+/* An owner cannot queue again while its old entry is revoked or is waiting out a minimum hold time.
+ * An acquire checks this often whether that entry is gone. */
 #define CLOSED_POLL_NS (200 * PAWLI_NS_PER_MS)
+/* A client with this many waiters sends fewer reads to check that the store still replies. See
+ * next_read_ns(). */
 #define CROWD_WAITERS_MIN 4
-#define OWNER_HASH_LEN 16 /* hex digits at the end of an id */
+#define OWNER_HASH_LEN 16 /* an entry's id ends with this many hex digits of its owner's hash */
 
-/* What a contender knows about its entry, and the requests that it may send. */
+/* What a contender knows about its owner's entry in the queue. The state determines which requests
+ * the contender may send. */
 enum state {
-    ABSENT,     /* no entry that it knows of. LIST for a try, then CREATE. */
-    UNKNOWN,    /* an entry may exist. Only READ. */
-    QUEUED,     /* the entry exists, and its position is not known yet. LIST, UPDATE or REMOVE. */
-    BLOCKED,    /* the entry has to wait. LIST, UPDATE or REMOVE. */
-    HOLDING,    /* the entry holds the lock and has a token. UPDATE or REMOVE. */
-    RECHECKING, /* the entry held the lock, but may have changed. Only READ. */
+    /* No entry is known to exist. Sends CREATE; an acquire that does not wait sends LIST first. */
+    ABSENT,
+    /* An entry may or may not exist, as after a failed write. Only READ may be sent. */
+    UNKNOWN,
+    /* The entry exists, but its position is not known yet. LIST, UPDATE or REMOVE may be sent. */
+    QUEUED,
+    /* The entry is behind the holders and has to wait. LIST, UPDATE or REMOVE may be sent. */
+    BLOCKED,
+    /* The entry holds the lock and has a fencing token. UPDATE or REMOVE may be sent. */
+    HOLDING,
+    /* The entry held the lock, but may have been changed or deleted. Only READ may be sent. */
+    RECHECKING,
     INVALID
 };
 
 enum event {
-    FOUND,    /* READ or CREATE returned the entry. Another creation revision is MISSING first. */
+    /* READ or CREATE returned the entry. If it is not the entry that was known (its creation
+     * revision differs), MISSING is applied first. */
+    FOUND,
     MISSING,  /* READ found no entry, or REMOVE succeeded */
-    AT_FRONT, /* a list or the view has the entry among the holders */
-    BEHIND,   /* a list or the view has the entry among the waiters */
-    DOUBT,    /* a write failed, a list lacks the entry, or the session ended */
+    AT_FRONT, /* a new or cached list of the queue shows the entry among the holders */
+    BEHIND,   /* a new or cached list of the queue shows the entry among the waiters */
+    /* The local copy of the entry is unreliable: a write failed, a list of the queue lacks the
+     * entry, or the session ended. */
+    DOUBT,
     N_EVENTS
 };
 
@@ -100,14 +122,17 @@ static const enum state next_state[][N_EVENTS] = {
 };
 /* clang-format on */
 
-/*     ACQUIRING -> GRANTED -> RELEASING -> DONE
- *     ACQUIRING -> WITHDRAWING -> DONE
- *     GRANTED -> DONE (detach) */
+/* The life of a hold, which is one acquire:
+ *
+ *     ACQUIRING -> GRANTED -> RELEASING -> DONE   (released)
+ *     ACQUIRING -> GRANTED -> DONE                (detached)
+ *     ACQUIRING -> WITHDRAWING -> DONE            (failed or canceled) */
 enum hold_state {
     ACQUIRING,
     GRANTED,
     RELEASING,
-    WITHDRAWING, /* the acquire has failed, but the entry may list the hold */
+    /* The acquire has failed, but the hold may still have to be removed from the store. */
+    WITHDRAWING,
     DONE
 };
 
@@ -116,38 +141,48 @@ struct hold {
     struct contender *contender;
     struct pawli_list link;
     enum hold_state state;
-    int64_t entry_created; /* of the entry that granted it */
-    bool waited;           /* it has been reported as waiting */
-    bool maybe_written;    /* a write that adds it may have taken effect, so it needs cleanup */
-    int64_t sent_ns;       /* of the last acknowledged write for this hold; 0: none */
-    int64_t ttl_ms;        /* the entry lives at least this long after sent_ns */
-    bool confirmed;        /* that write was made while HOLDING, and so recorded the grant */
+    /* The creation revision of the entry in which the hold was granted. If the owner's current
+     * entry has another one, the lock was lost. */
+    int64_t entry_created;
+    bool waited; /* the acquire has found the lock busy, and has notified the engine */
+    /* A write that adds the hold may have taken effect, so a failed acquire must remove it
+     * again. */
+    bool maybe_written;
+    /* When the last acknowledged write of this hold was sent, or 0. The lease counts from then. */
+    int64_t sent_ns;
+    int64_t ttl_ms; /* the entry lives at least this long after sent_ns */
+    /* The hold's last write was acknowledged when its entry already held the lock. */
+    bool confirmed;
     int64_t granted_ns;
-    int64_t since_ns;  /* when the acquire, release or withdrawal began */
-    int64_t expiry_ns; /* when a release or withdrawal may be given up */
+    int64_t since_ns; /* when the acquire, release or withdrawal began */
+    /* After this time a failing release or withdrawal may stop, because the entry has expired. */
+    int64_t expiry_ns;
 };
 
 /* What the request in flight is for. */
 enum purpose {
     NO_REQUEST,
-    OBSERVE,   /* READ or LIST */
-    ADD_HOLD,  /* queues a hold, keeps it queued, or records its grant */
-    DROP_HOLD, /* with the last hold, this removes the entry or starts its minimum hold */
+    OBSERVE,  /* reads the owner's entry or lists the queue, and writes nothing */
+    ADD_HOLD, /* writes a hold: to queue it, to renew it while it waits, or for its grant */
+    /* Removes a hold from the entry. After the last hold, the entry is deleted or stays only for
+     * the rest of its minimum hold time. */
+    DROP_HOLD,
     RENEW,
-    EXPIRE, /* removes the contender's own entry from a store that does not expire it */
-    EVICT   /* removes `overdue` */
+    EXPIRE, /* deletes the owner's entry after its lease, on a store that would keep it */
+    EVICT   /* deletes contender.overdue, an entry that has outlived its minimum hold time */
 };
 
 struct attempt {
     enum purpose purpose;
-    int64_t sent_ns; /* kept after the reply */
+    int64_t sent_ns; /* when the request was sent; the only member that is kept after the reply */
     char *value;
-    struct hold *hold;             /* for ADD_HOLD and DROP_HOLD */
-    struct pawli_renewal *renewal; /* for RENEW */
+    struct hold *hold;             /* the hold that ADD_HOLD or DROP_HOLD writes */
+    struct pawli_renewal *renewal; /* the renewal that the reply to RENEW completes */
     bool lists_for_view;
-    bool doubted; /* a DOUBT is due after the reply */
+    bool doubted; /* the entry may have changed meanwhile, so read it again after the reply */
 };
 
+/* Manages one owner's entry in the queue of one lock, and sends all requests for that entry. */
 struct contender {
     struct pawli_ordered_store *store;
     struct pawli_view *view;
@@ -159,27 +194,31 @@ struct contender {
     struct pawli_list renewals;
     struct pawli_timer timer;
 
-    /* The copy of the entry. */
+    /* The local copy of the owner's entry in the store. */
     enum state state;
-    struct pawli_entry entry; /* created is 0 if there is none */
+    struct pawli_entry entry; /* entry.created is 0 if no entry is known */
     char *value;
     struct pawli_record record;
-    uint64_t token;      /* 0 unless HOLDING or RECHECKING */
-    int64_t promised_ns; /* no handle in any process has a later deadline */
+    uint64_t token; /* the fencing token; 0 unless the state is HOLDING or RECHECKING */
+    /* The latest deadline that the owner may have been given for this lock, in any process. While
+     * the entry has holds, no write may make it expire earlier. */
+    int64_t promised_ns;
 
-    /* Its place in the queue. */
+    /* Registers the entry with the view, which reports when the entry reaches the front. */
     struct pawli_waiter waiter;
-    bool must_list;             /* the next decision about its position needs a new list */
-    struct pawli_entry overdue; /* an entry to evict, if created is not 0 */
+    /* The cached queue is not enough to decide whether the lock is busy, so a LIST must be sent. */
+    bool must_list;
+    /* An entry to delete because it has outlived its minimum hold time. None if `created` is 0. */
+    struct pawli_entry overdue;
 
     struct pawli_list backlog_link;
     int64_t backlog_ns;
-    bool skips_backlog;    /* for its next request */
-    size_t reserved_bytes; /* for its entry, from the first request on */
+    bool skips_backlog;    /* the next request is exempt from the limit on requests in flight */
+    size_t reserved_bytes; /* what the entry counts toward PAWLI_SESSION_BYTES_MAX */
 
     struct pawli_ordered_request request;
     struct attempt attempt;
-    int error; /* of the last request */
+    int error; /* the error of the last request, or 0 */
     int64_t error_ns;
     char *detail;
     int64_t retry_ns;
@@ -230,7 +269,8 @@ static bool must_read(const struct contender *c)
     return c->state == UNKNOWN || c->state == RECHECKING;
 }
 
-/* A revoked entry, or one that only serves a minimum hold, must go before its owner can queue. */
+/* Returns whether the owner's entry accepts no new holds: it was revoked, or it was released and
+ * stays only for its minimum hold time. The owner can queue again only after it is gone. */
 static bool entry_is_closed(const struct contender *c)
 {
     return c->value != NULL && (c->record.revoked || c->record.n_holds == 0);
@@ -238,7 +278,7 @@ static bool entry_is_closed(const struct contender *c)
 
 /* ---- States ---- */
 
-/* Takes ownership of value. */
+/* Replaces the value in the local copy of the entry, and parses it. Takes ownership of `value`. */
 static void set_value(struct contender *c, char *value)
 {
     free(c->value);
@@ -248,9 +288,9 @@ static void set_value(struct contender *c, char *value)
     c->entry.limit = c->record.limit;
 }
 
-/* A waiter's record has the times of its last write in the queue, because a handoff needs no write.
- * Left as they are, they would shorten the minimum and maximum hold by the time since that write.
- */
+/* Restarts the minimum and maximum hold time when a waiter gets the lock. A handoff needs no write,
+ * so the record still has the timestamps of the waiter's last write. Counting from those would
+ * shorten both limits by the time that has passed since. */
 static void restart_hold_times(struct contender *c)
 {
     int64_t now_ms = pawli_unix_ms();
@@ -277,8 +317,9 @@ static void transition(struct contender *c, enum event event)
         c->request.holds_lock = true;
     }
     if (event == MISSING && c->entry.created != 0) {
-        /* A store can keep an entry in its place after it has ended, as PostgreSQL does for an open
-         * transaction. If the view dropped it, this client's next waiter would be granted early. */
+        /* The owner's entry is no longer valid, but it may still block the queue, as on PostgreSQL
+         * while a transaction relies on the lock. Dropping it from the cached queue would then
+         * grant the lock to this client's next waiter too early, so list the queue instead. */
         if (c->request.still_queued)
             pawli_view_mark_stale(c->view);
         else
@@ -292,9 +333,9 @@ static void transition(struct contender *c, enum event event)
     }
 }
 
-/* Makes the contender read its entry again. The store may have run a request in flight before the
- * change that causes the doubt. Its reply would then pass for a current copy, so the doubt applies
- * only after that reply. */
+/* Marks the local copy of the entry as unreliable, so that the entry is read again. If a request is
+ * in flight, this takes effect only after its reply. The store may have run that request before the
+ * entry changed, so the reply must not count as a fresh copy. */
 static void invalidate_copy(struct contender *c)
 {
     if (has_request_in_flight(c))
@@ -317,12 +358,13 @@ static void fail_hold(struct hold *h, int result, const char *detail)
         detail = h->contender->view->front_has_ended ? h->contender->store->transport->ended_detail
                                                      : h->contender->view->front_foreign_detail;
     h->base.events->acquired(&h->base, result, NULL, detail);
-    schedule_step(h->contender); /* withdraws it */
+    schedule_step(h->contender); /* the next step removes the failed hold from the store */
 }
 
-/* Under load, this contender's request can be late although the store replies to others. That is a
- * busy lock and not an outage, so the store counts as silent only since its last reply to anybody.
- */
+/* Ends an acquire at its timeout: with PAWL_EBUSY if the lock is busy, or with an error if the
+ * store is failing or silent. Under load, one request can be slow while the store replies to
+ * others. That is no outage, so silence counts only from the store's last reply to any request of
+ * this client. */
 static void time_out_hold(struct contender *c, struct hold *h)
 {
     struct pawli_wait_status status = { .saw_busy = h->waited,
@@ -347,9 +389,9 @@ static void time_out_hold(struct contender *c, struct hold *h)
 static int64_t acquire_deadline_ns(const struct contender *c, const struct hold *h)
 {
     bool searches = pawli_wait_found_no_server(c->error) && c->error_ns < h->base.search_until_ns;
-    /* A waiter that has reached the front and only renews its lease has finished queueing. If it
-     * left now, each waiter of a slow store could reach the front just too late, and none be
-     * served. */
+    /* A waiter that has reached the front, and is only renewing its lease before the grant, is no
+     * longer bound by the wait timeout. If it were, every waiter on a slow store could time out
+     * during that last write, and none would get the lock. */
     bool is_confirming = c->state == HOLDING && has_request_in_flight(c) && c->attempt.hold == h;
 
     return pawli_wait_deadline_ns(h->base.deadline_ns, h->base.attempt_until_ns,
@@ -379,26 +421,31 @@ static int64_t write_age_ms(const struct hold *h)
     return (pawli_boot_ns() - h->sent_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
 }
 
-/* Whether the hold's last write is good enough for a grant. Otherwise the hold is written again. */
+/* For an entry at the front of the queue: returns whether the hold's last write leaves enough of
+ * the lease to grant the lock. If not, the hold is written again to renew the lease first. */
 static bool can_grant(struct contender *c, const struct hold *h)
 {
     int64_t lease_ms = effective_lease_ms(c, h->base.lease_ms);
     int64_t left_ms = h->ttl_ms - write_age_ms(h);
 
-    /* Writing a confirmed hold again would take as long, so it may have less of its lease left. */
+    /* Require half of the lease to be left. If the write was already made at the front of the queue
+     * (`confirmed`), a fifth is enough, because another write would be just as slow. */
     if (h->sent_ns == 0 || left_ms < lease_ms / (h->confirmed ? 5 : 2))
         return false;
-    /* The boot clock stands still while a virtual machine is frozen. The write then looks recent,
-     * although the entry may have expired and another client may hold the lock. */
+    /* The boot clock stands still while a virtual machine is frozen. A write from before the freeze
+     * then looks recent, although the entry may have expired and another client may hold the
+     * lock. */
     if (pawli_freeze_since_ns(c->store->env->freeze, h->sent_ns, lease_ms) > 0)
         return false;
     if (h->confirmed)
         return true;
-    if ((h->base.flags & PAWL_NO_RENEW) != 0) /* the caller needs all of its lease */
+    /* A lock that is never renewed needs its full lease, so write it again before the grant. */
+    if ((h->base.flags & PAWL_NO_RENEW) != 0)
         return false;
-    /* On a slow store, even the write that has found the lock free is not recent, and another one
-     * would be no better. But the owner's other holds take their maximum hold from the entry, so
-     * with those it needs a recent time. */
+    /* A grant normally needs a recent write. The exception is an owner's only hold that did not
+     * have to wait: if its write is old, the store is slow, and another write would be no better.
+     * With several holds there is no exception, because they inherit the maximum hold time from the
+     * timestamp in the entry. */
     return (!h->waited && c->record.n_holds == 1) ||
            pawli_is_recent_proof(pawli_boot_ns() - h->sent_ns, lease_ms);
 }
@@ -410,7 +457,8 @@ static void record_grant_time(const struct hold *h, struct pawli_record *record)
         h->base.max_lifetime_ms > 0 ? record->since_ms + h->base.max_lifetime_ms : 0;
 }
 
-/* When the entry got the lock. A minimum hold counts from then. */
+/* Returns when the owner first got the lock, on the boot clock. The minimum hold time counts from
+ * then, even for a later re-entry. */
 static int64_t first_grant_ns(const struct contender *c)
 {
     return pawli_boot_ns() - MAX(pawli_unix_ms() - c->record.since_ms, 0) * PAWLI_NS_PER_MS;
@@ -424,7 +472,8 @@ static void grant(struct contender *c, struct hold *h)
                                  .ttl_ms = h->ttl_ms,
                                  .lease_ms = effective_lease_ms(c, h->base.lease_ms) };
 
-    if (!h->confirmed && c->record.n_holds == 1) /* the next write stores it */
+    /* Record the time of the grant in the local copy only. The entry's next write stores it. */
+    if (!h->confirmed && c->record.n_holds == 1)
         record_grant_time(h, &c->record);
     if (c->record.hard_deadline_ms != 0 && c->record.n_holds > 1)
         grant.hard_deadline_ms = MAX(c->record.hard_deadline_ms - pawli_unix_ms(), 1);
@@ -434,7 +483,7 @@ static void grant(struct contender *c, struct hold *h)
     h->base.events->acquired(&h->base, 0, &grant, NULL);
 }
 
-/* Returns a hold that must be dropped from the entry, or NULL. */
+/* Returns a hold that was released or has failed but is still stored in the entry, or NULL. */
 static struct hold *next_to_drop(const struct contender *c)
 {
     FOR_EACH_HOLD (h, c) {
@@ -444,7 +493,8 @@ static struct hold *next_to_drop(const struct contender *c)
     return NULL;
 }
 
-/* Returns why this store cannot do what Redis would do, or NULL. */
+/* Returns the detail for PAWL_ENOTSUP if this store cannot serve the acquire, although Redis could.
+ * Returns NULL if the acquire is supported. */
 static const char *unsupported_reason(struct contender *c, const struct hold *h)
 {
     if ((h->base.flags & PAWL_NO_RENEW) != 0 &&
@@ -475,8 +525,8 @@ static void settle_acquire(struct contender *c, struct hold *h)
         report_busy(h);
 }
 
-/* The copy of the entry no longer lists the hold. `was_held` is false if something else than this
- * release may have removed it. */
+/* Reports the result of a release, once the hold is no longer in the entry. `was_held` is false if
+ * something else may have removed the hold, such as an expiry. The result is then PAWL_ENOTHELD. */
 static void finish_release(const struct contender *c, struct hold *h, bool was_held)
 {
     int count = h->entry_created == c->entry.created ? c->record.n_holds : 0;
@@ -486,7 +536,8 @@ static void finish_release(const struct contender *c, struct hold *h, bool was_h
     h->base.events->released(&h->base, was_held ? result : PAWL_ENOTHELD, count);
 }
 
-/* Completes what the copy of the entry decides. */
+/* Reports every result for the hold that follows from the local copy of the entry without another
+ * request: a grant, a refusal, a loss or a completed release. */
 static void settle_hold(struct contender *c, struct hold *h)
 {
     bool listed = pawli_record_has_hold(&c->record, h->base.id);
@@ -495,7 +546,9 @@ static void settle_hold(struct contender *c, struct hold *h)
         h->sent_ns = 0;
     if (h->state == ACQUIRING) {
         settle_acquire(c, h);
-    } else if (h->state == RELEASING && h->entry_created == 0 && listed) { /* it was detached */
+    } else if (h->state == RELEASING && h->entry_created == 0 && listed) {
+        /* A detached hold is being released. This client has no record of its grant, so take the
+         * details from the entry. */
         h->entry_created = c->entry.created;
         h->granted_ns = first_grant_ns(c);
     } else if (h->state == GRANTED && h->entry_created != c->entry.created) {
@@ -510,7 +563,9 @@ static void settle_hold(struct contender *c, struct hold *h)
 
 /* ---- The place in the queue ---- */
 
-/* Returns the error that the first `n_ahead` entries mean for a new hold, or 0. */
+/* Checks a new acquire against the `n_ahead` entries ahead of it. Returns PAWL_EMODE if the holder
+ * has another semaphore limit, PAWL_ENOTSUP if the same owner has an entry from another client that
+ * this store cannot re-enter, and otherwise 0. */
 static int find_conflict(const struct contender *c, const struct hold *h,
                          const struct pawli_entry *entries, size_t n_ahead)
 {
@@ -524,7 +579,8 @@ static int find_conflict(const struct contender *c, const struct hold *h,
     return 0;
 }
 
-/* Whether the contender's own list will decide its position, which the view may have wrong. */
+/* Returns whether the contender is about to get a new list of the queue. Until then, the cached
+ * queue must not report the lock as busy, because it may be outdated. */
 static bool awaits_list(const struct contender *c)
 {
     return c->must_list || (has_request_in_flight(c) && c->request.wants_list);
@@ -543,16 +599,17 @@ static void on_waiter_event(struct pawli_waiter *waiter, enum pawli_waiter_event
         size_t n_ahead = pawli_find_entry(view->entries, view->n_entries, &c->entry);
 
         transition(c, BEHIND);
-        /* The conflicting entry may have left since the view was listed. So only a new list may
-         * refuse a hold. */
+        /* An entry in the cached queue may conflict with a hold, for example by its semaphore
+         * limit, but it may have left since. List the queue again before failing the acquire. */
         FOR_EACH_HOLD (h, c)
             c->must_list |= find_conflict(c, h, view->entries, n_ahead) != 0;
     }
     schedule_step(c);
 }
 
-/* etcd restarts all leases when it elects a leader, which would prolong a minimum hold. Nobody
- * works under an entry without holds, so any contender may remove it. */
+/* Marks `entry` for deletion if it was released and its minimum hold time is long over. That
+ * happens on etcd, which restarts all leases when it elects a leader. Nobody works under an entry
+ * without holds, so any client may delete it. */
 static void note_if_overdue(struct contender *c, const struct pawli_entry *entry)
 {
     struct pawli_record record;
@@ -562,8 +619,9 @@ static void note_if_overdue(struct contender *c, const struct pawli_entry *entry
         c->overdue = *entry;
 }
 
-/* A try that would have to wait creates no entry, because entries that come and go would make a
- * free lock look busy. */
+/* Returns whether the list just received shows the lock as busy for a try (an acquire that does not
+ * wait). Such a try fails without creating an entry, because the short-lived entries of failed
+ * tries would make a free lock look busy to others. */
 static bool try_would_wait(const struct contender *c, const struct hold *h, size_t n_holders)
 {
     const struct pawli_entry *entries = c->request.entries;
@@ -571,11 +629,14 @@ static bool try_would_wait(const struct contender *c, const struct hold *h, size
 
     for (size_t i = 0; i < n_entries; i++)
         if (!entries[i].has_ended && strncmp(entries[i].key, c->id, PAWLI_ID_LEN) == 0)
-            return false; /* the owner's entry from another process decides */
+            /* The owner already has an entry from another process, so this may be a re-entry. */
+            return false;
     return n_entries > 0 && (n_entries > n_holders || h->base.mode != entries->mode ||
                              n_entries >= pawli_capacity(entries->mode, entries->limit));
 }
 
+/* Handles a new list of the queue: fails the acquires that it rules out, and decides whether the
+ * owner's entry holds the lock or has to wait. */
 static void apply_list(struct contender *c)
 {
     const struct pawli_entry *entries = c->request.entries;
@@ -614,6 +675,7 @@ static void apply_list(struct contender *c)
 
 /* ---- Replies ---- */
 
+/* Replaces the local copy with the entry that a READ or CREATE has returned. */
 static int apply_entry(struct contender *c, const struct pawli_entry *entry)
 {
     bool same_session;
@@ -626,21 +688,23 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
     value = strdup(entry->value);
     if (value == NULL)
         return PAWL_ENOMEM;
-    /* The owner's next entry can have the same shared lease as its last. That lease must count as
-     * new, so compare only after MISSING has cleared the copy. */
+    /* Compare the leases only after the MISSING event has cleared the copy of an old entry. The
+     * owner's new entry can be on the same shared etcd lease as the old one. That lease must still
+     * count as new, or promised_ns would miss the deadline of the process that created the
+     * entry. */
     same_session = entry->session == c->entry.session;
     c->entry = *entry;
     c->entry.value = NULL;
     set_value(c, value);
-    /* A new lease means that another process of the owner may have renewed the entry. Its handle
-     * relies on that lease, so no later write of ours may end the entry sooner. */
+    /* A new lease means that another process of the owner may have renewed the entry. That process
+     * relies on the lease, so no later write of this client may make the entry expire sooner. */
     if (!same_session)
         c->promised_ns = MAX(c->promised_ns, pawli_boot_ns() + c->record.ttl_ms * PAWLI_NS_PER_MS);
     note_if_overdue(c, entry);
     transition(c, FOUND);
-    /* An entry that another process of the owner has created is not at the end of the queue. It may
-     * hold the lock, although the view still has the previous holder ahead of it. A write as a
-     * waiter would then restart its maximum hold, so a new hold lists first. */
+    /* If another process of the owner created the entry, it may already hold the lock while the
+     * cached queue still shows it as waiting. Writing it as a waiter would restart its maximum hold
+     * time, so list the queue before adding a new hold. */
     if (c->state == QUEUED && !c->request.wants_list) {
         FOR_EACH_HOLD (h, c)
             c->must_list |= h->state == ACQUIRING && !pawli_record_has_hold(&c->record, h->base.id);
@@ -648,7 +712,8 @@ static int apply_entry(struct contender *c, const struct pawli_entry *entry)
     return 0;
 }
 
-/* Returns the part of the last write's TTL that a handle with this lease may rely on. */
+/* Returns how long a holder with `lease_ms` may rely on the write that was just acknowledged.
+ * Records that deadline in promised_ns, so that no later write shortens it. */
 static int64_t promise_ttl_ms(struct contender *c, int64_t lease_ms)
 {
     int64_t ttl_ms = MIN(c->request.ttl_ms, effective_lease_ms(c, lease_ms));
@@ -672,8 +737,9 @@ static void acknowledge_write(struct contender *c)
         h->sent_ns = c->attempt.sent_ns;
         h->ttl_ms = promise_ttl_ms(c, h->base.lease_ms);
         h->confirmed = c->state == HOLDING;
-        /* ZooKeeper can accept a write and vouch for little or no time, as for a node whose session
-         * has expired. The next write is then due at once, so without a delay they would spin. */
+        /* ZooKeeper can accept a write and yet guarantee little or no lease time, as for a node
+         * whose session has expired. The next write would be due at once, so back off to avoid a
+         * busy loop. */
         if (c->request.op == PAWLI_ORDERED_UPDATE && h->ttl_ms < c->record.lease_ms / 4)
             c->retry_ns = pawli_boot_ns() + pawli_backoff_next_ns(&c->backoff);
     }
@@ -700,7 +766,8 @@ static int apply_success(struct contender *c)
         c->entry = request->entry;
         set_value(c, c->attempt.value);
         c->attempt.value = NULL;
-        c->must_list |= c->entry.mode != old_mode; /* as a reader it may not have to wait */
+        /* After a downgrade, a waiting entry may be able to join the readers that hold the lock. */
+        c->must_list |= c->entry.mode != old_mode;
         break;
     case PAWLI_ORDERED_REMOVE:
         transition(c, MISSING);
@@ -732,8 +799,10 @@ static void apply_error(struct contender *c, int error, const char *detail)
     }
 }
 
-/* An entry that does not expire would block the lock for the rest of the session if it were left
- * behind. So there, every error that may have come from the server counts as a possible write. */
+/* Returns whether a write with this result may have taken effect, and so needs cleanup. If the
+ * store's entries do not expire (ZooKeeper), a forgotten entry would block the lock for the rest of
+ * the session. On such a store, every error that may have come from the server counts as a possible
+ * write. */
 static bool may_have_written(const struct contender *c, int result)
 {
     if (result == PAWL_ECONNECT || result == PAWL_ERESOLVE || result == PAWL_EAUTH ||
@@ -743,18 +812,18 @@ static bool may_have_written(const struct contender *c, int result)
            !c->store->transport->entries_expire;
 }
 
-/* Whether the copy of the entry can no longer be trusted after this result. */
+/* Returns whether the owner's entry must be read again after a request with this result. */
 static bool causes_doubt(const struct contender *c, int result)
 {
-    /* The evicted entry may have been the contender's own. */
+    /* An eviction deletes an overdue entry, which may have been this owner's own entry. */
     if (c->attempt.doubted || c->attempt.purpose == EVICT)
         return true;
     return result != 0 && c->request.op != PAWLI_ORDERED_LIST;
 }
 
-/* A store can serve reads and still refuse writes, as etcd does over its quota. The read that
- * follows a refused CREATE then succeeds, and finds no entry. It must not clear the error, or a
- * wait that times out would report an unknown outcome instead of the cause. */
+/* Remembers the error that an acquire reports if it times out. A store can serve reads and still
+ * refuse writes, as etcd does over its quota. The read after a refused CREATE then succeeds and
+ * finds no entry. It must not clear the error, or the caller would never see the cause. */
 static void record_error(struct contender *c, int result)
 {
     if (result != 0 || c->request.op != PAWLI_ORDERED_READ || c->value != NULL)
@@ -767,7 +836,8 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
 
     if (attempt->hold != NULL && may_have_written(c, result))
         attempt->hold->maybe_written = true;
-    /* A server that is cut off from its majority can still serve a list that may lag. */
+    /* Record that the store works. A list with may_lag does not prove that, because a server that
+     * is cut off from its majority can still serve it. */
     if (result == 0 && (c->request.op != PAWLI_ORDERED_LIST || !c->request.may_lag)) {
         c->store->replied_ns = pawli_boot_ns();
         c->store->stats.round_trip_ns = c->store->replied_ns - attempt->sent_ns;
@@ -796,8 +866,8 @@ static bool can_send_acquire(const struct pawli_ordered_store *store)
     return store->n_in_flight < IN_FLIGHT_MAX + store->n_stalled;
 }
 
-/* Returns true if the contender may send a request that starts an acquire. Otherwise it waits in
- * the backlog. */
+/* Returns true if the contender may send the first request of an acquire. If too many requests are
+ * in flight, queues the contender in the backlog and returns false. */
 static bool pass_or_join_backlog(struct contender *c)
 {
     struct pawli_ordered_store *store = c->store;
@@ -811,7 +881,8 @@ static bool pass_or_join_backlog(struct contender *c)
     return false;
 }
 
-/* Fails the hold and returns false if the client has no room for the contender's entry. */
+/* Counts the contender's entry toward the limit on a client's ZooKeeper node paths. If that would
+ * exceed the limit, fails the acquire and returns false. */
 static bool reserve_entry(struct contender *c, struct hold *h)
 {
     struct pawli_ordered_store *store = c->store;
@@ -880,8 +951,9 @@ static bool has_try_acquire(const struct contender *c)
     return false;
 }
 
-/* The view may not know yet that this client's first waiter has got the lock. A reader or a
- * semaphore holder could join it, so a wait that ends before the view is current needs a list. */
+/* Returns whether a reader or semaphore caller has so short a wait timeout that it needs its own
+ * list of the queue. The cached queue may still show this client's first waiter as blocked after it
+ * has got the lock. The new caller would then time out, although it could share the lock. */
 static bool ends_before_view_is_current(const struct contender *c, const struct pawli_hold *hold)
 {
     return hold->mode != PAWL_MODE_EXCLUSIVE &&
@@ -889,7 +961,8 @@ static bool ends_before_view_is_current(const struct contender *c, const struct 
                VIEW_LAG_MAX_NS + 2 * c->store->stats.round_trip_ns;
 }
 
-/* Asks for a list with the next request, and lets the view use it unless it is getting another. */
+/* Sets the options of a request that lists the queue. If the contender is or becomes a waiter, the
+ * reply also refreshes the cached queue, unless another list for that is in flight. */
 static void request_list(struct contender *c, enum pawli_ordered_op op)
 {
     struct pawli_ordered_request *request = &c->request;
@@ -906,11 +979,14 @@ static void request_list(struct contender *c, enum pawli_ordered_op op)
         pawli_view_begin_list(c->view);
 }
 
-/* A shared lease has partly run out, so a caller that relies on the full length gets its own.
+/* Returns whether a write may reuse an etcd lease that other entries share. Such a lease has partly
+ * run out, so an extend and a lock with PAWL_NO_RENEW, which rely on the full length, get their own
+ * lease.
  *
- * So does a write that set_record_lease() has lengthened, because the store may round that length
- * up. A later write on the same lease could then promise more than the owner's other processes have
- * read in the entry, and they would see no new lease that warns them. */
+ * A write that set_record_lease() has lengthened also gets its own, because the store may round
+ * that length up. A later write on the same lease could then give a later deadline than the owner's
+ * other processes have read in the entry. They would not notice, because they detect a renewal only
+ * by a change of the lease. */
 static bool may_share_lease(struct contender *c, enum purpose purpose, int64_t lease_ms)
 {
     const struct pawli_renewal *renewal = c->attempt.renewal;
@@ -922,7 +998,8 @@ static bool may_share_lease(struct contender *c, enum purpose purpose, int64_t l
            lease_ms == effective_lease_ms(c, h->base.lease_ms);
 }
 
-/* The caller has set the attempt's hold or renewal, and the value of a CREATE or UPDATE. */
+/* Builds a request and passes it to the transport. The caller must first set the members of
+ * c->attempt that apply: the hold or renewal, and the value for a CREATE or UPDATE. */
 static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered_op op,
                    int64_t lease_ms)
 {
@@ -952,7 +1029,8 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
     if (op == PAWLI_ORDERED_CREATE) {
         request->entry.mode = attempt->hold->base.mode;
         request->entry.limit = attempt->hold->base.limit;
-        /* An entry behind this client's other waiters needs no list until they have left. */
+        /* List the queue together with the CREATE only if the position is needed at once. An entry
+         * that joins behind this client's other waiters needs no list until they have left. */
         request->wants_list = has_try_acquire(c) ||
                               ends_before_view_is_current(c, &attempt->hold->base) ||
                               (!view->is_listing && pawli_list_empty(&view->waiters));
@@ -972,14 +1050,16 @@ static void submit(struct contender *c, enum purpose purpose, enum pawli_ordered
         c->store->n_in_flight += !request->renews;
 }
 
-/* READ, LIST and REMOVE pass the lease of the last write, because it selects the session. */
+/* Sends a READ, LIST or REMOVE. It carries the lease length of the last write, because ZooKeeper's
+ * transport selects the session by that length. */
 static void send_without_value(struct contender *c, enum purpose purpose, enum pawli_ordered_op op)
 {
     submit(c, purpose, op, c->request.lease_ms);
 }
 
-/* The owner's holds can have different leases, and each write replaces the entry's lease. A short
- * one would end the entry under a handle that was given a later deadline, so it is lengthened. */
+/* Sets the lease for the entry's next write. An owner's holds can have different leases, and each
+ * write replaces the entry's lease. A short lease is therefore lengthened to the latest deadline of
+ * any hold, or the lock would expire while that hold still relies on it. */
 static void set_record_lease(struct contender *c, struct pawli_record *record, int64_t lease_ms)
 {
     int64_t promised_ms =
@@ -989,8 +1069,9 @@ static void set_record_lease(struct contender *c, struct pawli_record *record, i
     record->ttl_ms = MAX(record->lease_ms, promised_ms);
 }
 
-/* Where an entry can outlive its creator, all of the owner's processes use the same id. Otherwise
- * it is unique, and shows which client and which owner created the entry. */
+/* Chooses the id of the owner's entry. If entries expire by themselves, the id depends only on the
+ * owner, so that all of the owner's processes find the same entry. If entries belong to a session
+ * (ZooKeeper), the id is unique, and shows which client and which owner created the entry. */
 static void choose_id(struct contender *c, const struct pawli_hold *hold)
 {
     uint64_t owner_hash = pawli_hash(PAWLI_HASH_START, hold->owner, strlen(hold->owner));
@@ -1008,7 +1089,9 @@ static void send_add_hold(struct contender *c, struct hold *h)
     bool alone = record.n_holds == 1 && pawli_record_has_hold(&record, h->base.id);
 
     if (c->state == ABSENT) {
-        /* With the id of an earlier entry, a late event about its deletion would hide this one. */
+        /* Choose the id anew for each entry. If a ZooKeeper entry reused an earlier entry's id, a
+         * late event about that entry's deletion could remove the new entry from the cached
+         * queue. */
         choose_id(c, &h->base);
         record.mode = h->base.mode;
         record.limit = h->base.limit;
@@ -1030,7 +1113,9 @@ static void send_drop_hold(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
     int64_t unix_ms = pawli_unix_ms();
-    int64_t min_hold_ms = record.min_hold_end_ms - unix_ms; /* left by an earlier release */
+    /* Start with the minimum hold time that an earlier release by this owner has left in the
+     * entry. */
+    int64_t min_hold_ms = record.min_hold_end_ms - unix_ms;
     bool last = record.n_holds == 1;
 
     c->attempt.hold = h;
@@ -1046,6 +1131,8 @@ static void send_drop_hold(struct contender *c, struct hold *h)
     submit(c, DROP_HOLD, PAWLI_ORDERED_UPDATE, last ? min_hold_ms : 0);
 }
 
+/* Sends the next pending renewal, and fails those whose lock was lost or revoked. Returns false if
+ * there was nothing to send. */
 static bool send_renewal(struct contender *c)
 {
     struct pawli_renewal *renewal;
@@ -1070,8 +1157,9 @@ static bool send_renewal(struct contender *c)
     return false;
 }
 
-/* Requests can overtake each other. A try that overtook this client's earlier release would report
- * a lock as busy that its caller has just freed, so it waits unless that release is failing. */
+/* Returns whether this client is still releasing the same lock, with a release that began before
+ * the acquire `later` and is not failing. Requests can overtake each other, so a try must wait for
+ * that release. It could otherwise report a lock as busy that its caller has just released. */
 static bool has_earlier_release(const struct contender *c, const struct hold *later)
 {
     FOR_EACH (struct contender, other, &c->view->contenders, view_link) {
@@ -1096,7 +1184,8 @@ static void send_first_request(struct contender *c, struct hold *h, int64_t *wak
 {
     bool must_list = c->must_list && has_try_acquire(c);
 
-    /* A short wait could time out behind an entry that this client has already released. */
+    /* A try or a short wait could fail behind an entry that this client is already releasing. Let
+     * that release finish first, and check again in 1 ms. */
     if ((must_list || h->base.deadline_ns < h->base.attempt_until_ns) && has_earlier_release(c, h))
         *wake_ns = MIN(*wake_ns, pawli_boot_ns() + PAWLI_NS_PER_MS);
     else if (!pass_or_join_backlog(c) || !reserve_entry(c, h))
@@ -1105,11 +1194,13 @@ static void send_first_request(struct contender *c, struct hold *h, int64_t *wak
         send_without_value(c, OBSERVE, PAWLI_ORDERED_LIST);
     else
         send_add_hold(c, h);
-    /* A try needs two requests. Under overload it would time out in the backlog between them. */
+    /* A try sends LIST and then CREATE. Exempt the CREATE from the limit on requests in flight, or
+     * under overload the try would time out between its two requests. */
     c->skips_backlog = has_request_in_flight(c) && must_list;
 }
 
-/* When an acquiring hold must be written: for its grant, or so that its entry stays queued. */
+/* Returns when an acquiring hold must next be written. That is at once if it is not stored yet or
+ * needs a fresh lease for its grant. A waiter renews its entry after a third of the lease. */
 static int64_t next_write_ns(const struct contender *c, const struct hold *h)
 {
     if (entry_is_closed(c))
@@ -1119,28 +1210,31 @@ static int64_t next_write_ns(const struct contender *c, const struct hold *h)
     return h->sent_ns + h->ttl_ms * PAWLI_NS_PER_MS / 3;
 }
 
-/* When an acquiring hold must read its entry: to see a closed entry go, or to know at the wait
- * timeout whether the store still replies. */
+/* Returns when an acquire must next read its entry. It reads shortly before its wait timeout, to
+ * distinguish a busy lock from a silent store. It also polls while it waits for its owner's revoked
+ * or released entry to disappear. */
 static int64_t next_read_ns(const struct contender *c, const struct hold *h)
 {
     int64_t probe_ns = pawli_wait_probe_ns(h->base.deadline_ns, c->store->replied_ns);
 
-    /* In a crowd, hundreds of waiters time out together. If each of them read its entry although
-     * the store keeps replying to their clients, those reads would delay the holder's release.
-     * The price is that a store that went silent in the last 0.7 s, not 0.5 s, passes for busy. */
+    /* On a contended lock, hundreds of waiters can time out together. If each read its entry just
+     * to check that the store replies, those reads would delay the holder's release. A client with
+     * many waiters therefore reads only after 0.5 s without any reply. As a result, a store that
+     * went silent in the last 0.7 s of a wait, instead of 0.5 s, is reported as a busy lock. */
     if (c->store->n_waiters >= CROWD_WAITERS_MIN)
         probe_ns = MAX(probe_ns, c->store->replied_ns + PAWLI_PROBE_NS);
     return entry_is_closed(c) ? MIN(probe_ns, c->attempt.sent_ns + CLOSED_POLL_NS) : probe_ns;
 }
 
-/* An operator can revoke an entry after it has reached the front, but before its hold is granted.
- * No handle works under it, so it is dropped at once instead of blocking the lock for a lease. */
+/* Returns whether an operator revoked the entry after it reached the front, but before the acquire
+ * completed. No work has started under this hold, so it is dropped at once instead of blocking the
+ * lock for a whole lease. */
 static bool was_revoked_before_grant(const struct contender *c, const struct hold *h)
 {
     return h->sent_ns != 0 && c->record.revoked;
 }
 
-/* Returns false if the hold needs no request now. */
+/* Sends or schedules the next request of an acquire. Returns false if none is due yet. */
 static bool send_for_acquire(struct contender *c, struct hold *h, int64_t *wake_ns)
 {
     if (c->state == ABSENT)
@@ -1156,7 +1250,8 @@ static bool send_for_acquire(struct contender *c, struct hold *h, int64_t *wake_
     return true;
 }
 
-/* Whether nobody renews the entry any more, on a store that would keep it for the whole session. */
+/* Returns whether this client must delete the entry when its lease ends. Nobody renews a revoked or
+ * detached entry, but ZooKeeper would keep it for the whole session. */
 static bool needs_expiry(const struct contender *c)
 {
     return !c->store->transport->entries_expire && c->value != NULL &&
@@ -1212,8 +1307,9 @@ static void check_request(const struct contender *c)
         PAWL_INVARIANT(5, !pawli_list_empty(&attempt->hold->link));
 }
 
-/* Whether the next step follows a reply, or comes no later than the next retry. A timer that a
- * timer sets for "now" is 1 ns ahead. */
+/* Returns whether the contender's next step waits only for a reply or for the delay before a retry.
+ * The extra nanosecond is needed because a timer that a timer callback sets for "now" is 1 ns
+ * ahead. */
 static bool continues_promptly(const struct contender *c)
 {
     int64_t latest_ns = MAX(c->retry_ns, pawli_boot_ns() + 1);
@@ -1274,7 +1370,8 @@ static bool is_finished(const struct contender *c, const struct hold *h)
         return false;
     if (!h->maybe_written)
         return true;
-    /* During an outage, cleanup can stop once the entry has expired by itself. */
+    /* If the removal of a hold keeps failing, stop retrying once the entry has expired by
+     * itself. */
     return c->store->transport->entries_expire && c->error != 0 && pawli_boot_ns() >= h->expiry_ns;
 }
 
@@ -1293,7 +1390,7 @@ static void finish_holds(struct contender *c)
 
 static void contender_free(struct contender *c)
 {
-    transition(c, DOUBT); /* leaves the view */
+    transition(c, DOUBT); /* if the contender is a waiter, this unregisters it from the view */
     c->store->reserved_bytes -= c->reserved_bytes;
     pawli_list_remove(&c->store_link);
     pawli_list_remove(&c->view_link);
@@ -1314,7 +1411,8 @@ static bool is_unused(const struct contender *c)
            (c->value == NULL || c->store->transport->entries_expire || c->store->closing);
 }
 
-/* Completes what the state allows, and then sends the next request. */
+/* Advances a contender: reports the results that are known, times out acquires, and sends the next
+ * request or sets the timer. Frees the contender if it has nothing left to do. */
 static void step(struct contender *c)
 {
     struct pawli_loop *loop = c->store->env->loop;
@@ -1335,10 +1433,13 @@ static void step(struct contender *c)
     if (!has_request_in_flight(c) && is_due(c->retry_ns, &wake_ns)) {
         c->retry_ns = 0;
         send_next(c, &wake_ns);
-        if (c->retry_ns != 0 || is_unused(c)) /* a request or renewal has failed at once */
+        /* If a request or renewal has failed at once, no reply will trigger the next step. */
+        if (c->retry_ns != 0 || is_unused(c))
             wake_ns = 0;
     }
-    if (!pawli_timer_is_set(&c->timer) && wake_ns != PAWLI_NEVER) /* a callback may have set it */
+    /* A callback may have scheduled an immediate step. Do not replace that timer with a later
+     * one. */
+    if (!pawli_timer_is_set(&c->timer) && wake_ns != PAWLI_NEVER)
         pawli_loop_timer_set(loop, &c->timer, wake_ns);
     if (PAWL_CHECK_INVARIANTS)
         check_invariants(c);
@@ -1376,7 +1477,8 @@ static struct contender *find_or_add_contender(struct pawli_ordered_store *store
     }
     c->store = store;
     c->view = view;
-    c->state = ABSENT; /* if that is wrong, CREATE returns the entry */
+    /* Assume that the owner has no entry. If it has one from another process, CREATE returns it. */
+    c->state = ABSENT;
     c->timer.fire = on_timer;
     c->waiter = (struct pawli_waiter){ .entry = &c->entry, .notify = on_waiter_event };
     c->request.lease_ms = hold->lease_ms;
@@ -1403,11 +1505,13 @@ int pawli_ordered_acquire(struct pawli_store *store, struct pawli_hold *hold)
     h->contender = c;
     h->since_ns = pawli_boot_ns();
     pawli_list_append(&c->holds, &h->link);
-    /* The owner's waiting entry may have got the lock since the view was last updated. */
+    /* A try lists the queue first. So does an acquire whose owner is already waiting, because that
+     * entry may have got the lock since the cached queue was last updated. */
     c->must_list |= hold->try_once || is_waiter(c->state);
-    /* An old copy cannot cause a wrong grant, because the write that adds the hold compares
-     * versions. But a closed entry or another mode refuses the hold without a write, although the
-     * entry may be gone by now. So read it first. */
+    /* An outdated copy of the entry cannot cause a wrong grant, because the write that adds the
+     * hold compares versions. But if the copy is revoked, released or in another mode, the acquire
+     * can be refused without a write, although the entry may be gone. Read the entry first in those
+     * cases. */
     if (c->value != NULL && (entry_is_closed(c) || hold->mode != c->record.mode))
         invalidate_copy(c);
     schedule_step(c);
@@ -1436,7 +1540,8 @@ void pawli_ordered_release(struct pawli_store *store, struct pawli_hold *hold, i
     (void)lost;
     h->state = RELEASING;
     h->since_ns = pawli_boot_ns();
-    /* A leader election restarts leases, so the entry can outlive its nominal expiry. */
+    /* Keep retrying the release for one extra lease. An etcd leader election restarts all leases,
+     * so the entry can outlive its nominal expiry. */
     h->expiry_ns = pawli_add_ns(expiry_ns, hold->lease_ms * PAWLI_NS_PER_MS);
     h->contender->retry_ns = 0;
     schedule_step(h->contender);
@@ -1445,7 +1550,9 @@ void pawli_ordered_release(struct pawli_store *store, struct pawli_hold *hold, i
 int pawli_ordered_release_detached(struct pawli_store *store, struct pawli_hold *hold)
 {
     struct hold *h = hold_of(hold);
-    int rc = pawli_ordered_acquire(store, hold); /* only joins the owner's contender */
+    /* This call only attaches the hold to its owner's contender. The hold becomes a release before
+     * any request is sent. */
+    int rc = pawli_ordered_acquire(store, hold);
 
     if (rc < 0)
         return rc;
@@ -1532,7 +1639,9 @@ void pawli_ordered_close(struct pawli_ordered_store *store)
     pawli_map_destroy(&store->by_owner);
     while ((c = PAWLI_LIST_POP(&store->contenders, struct contender, store_link)) != NULL) {
         pawli_view_clear(c->view);
-        if (!has_request_in_flight(c)) { /* otherwise the transport fails the request */
+        /* A contender with a request in flight ends later, when the transport fails that
+         * request. */
+        if (!has_request_in_flight(c)) {
             apply_error(c, PAWL_ECLOSED, NULL);
             step(c);
         }
@@ -1545,7 +1654,8 @@ void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, cons
         store->silent_since_ns = result == 0 ? 0 : pawli_boot_ns();
     store->env->state(store->env->arg, result, detail);
     FOR_EACH (struct contender, c, &store->contenders, store_link) {
-        /* Events may have been lost with the connection, and there is no watch to report that. */
+        /* Notifications may have been lost while the connection was down. A transport without
+         * watches cannot report that, so list the queue again after a reconnect. */
         if (result == 0 && store->transport->watch == NULL)
             pawli_view_mark_stale(c->view);
         if (result == 0 && c->error != 0) {

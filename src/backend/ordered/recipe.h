@@ -1,12 +1,15 @@
-/* The lock recipe that all stores except Redis share, and what it needs from them.
+/* The ordered recipe: the lock algorithm that all stores except Redis share. This header also
+ * defines the transport, which is the part that each store implements.
  *
- * A lock is a queue of entries in creation order, one for each owner that holds it or waits for it.
- * The transport stores entries and keeps them alive. The recipe decides who holds the lock, retries
- * requests and resolves unknown outcomes. Everything runs on the event loop.
+ * A lock is a queue of entries in creation order, with one entry for each owner that holds the lock
+ * or waits for it. The entries at the front hold the lock. The transport stores entries and keeps
+ * them alive. The recipe decides who holds the lock, retries requests and resolves unknown
+ * outcomes. Everything runs on the event loop.
  *
- * Entries must become visible in the order of their creation revisions: a list that contains an
- * entry also contains every earlier one that still exists. Otherwise two entries could each be
- * listed first. docs/ordered-recipe.md lists all that a transport must guarantee. */
+ * Entries must become visible in the order of their creation revisions: a list of the queue that
+ * contains an entry must also contain every earlier entry that still exists. Without that rule, two
+ * clients could each see their own entry first, and both would hold the lock.
+ * docs/ordered-recipe.md has all the rules for a transport. */
 #ifndef PAWLI_BACKEND_ORDERED_RECIPE_H
 #define PAWLI_BACKEND_ORDERED_RECIPE_H
 
@@ -25,121 +28,172 @@
 #include "util/timers.h"
 
 #define PAWLI_ENTRY_KEY_SIZE 128
-/* ZooKeeper ends a session with one transaction that lists the paths of all its nodes. If that
- * exceeds 1 MB, the whole ensemble stops and may not restart (ZOOKEEPER-4306). */
+/* The limit on the total size of a client's ZooKeeper node paths. ZooKeeper ends a session with one
+ * transaction that lists the paths of all its nodes. If that transaction exceeds 1 MB, the whole
+ * ensemble stops and may not restart (ZOOKEEPER-4306). */
 #define PAWLI_SESSION_BYTES_MAX (512 * 1024)
 
-/* A shared lease takes new entries for this part of its length. They lose as much of their time. */
+/* On etcd, the entries of several locks can share one lease. Entries may join such a lease during
+ * the first 1/30 of its length, so a lock that joins late loses at most 1/30 of its lease. */
 #define PAWLI_LEASE_SHARING_DIVISOR 30
 
 /* Result of UPDATE and REMOVE if the entry is gone or has another version. */
 #define PAWLI_ENTRY_CHANGED 51
 
+/* One owner's place in the queue of a lock, as the store reports it. */
 struct pawli_entry {
-    char key[PAWLI_ENTRY_KEY_SIZE]; /* relative to the lock; contains the id given to CREATE */
-    /* A list may show an entry as exclusive after its downgrade, unless it is the first entry. */
+    /* Identifies the entry within its lock. It contains the id that was given to CREATE. */
+    char key[PAWLI_ENTRY_KEY_SIZE];
+    /* After an entry was downgraded to shared, a list of the queue may still show it as exclusive.
+     * Only the mode of the first entry must be current. */
     enum pawl_mode mode;
     int limit;
-    /* It has been removed or has expired, but the store still keeps its place. Only in a list. */
+    /* The entry was removed or has expired, but still blocks the entries behind it. PostgreSQL
+     * keeps such an entry while a transaction relies on its lock. Only set in a list of the
+     * queue. */
     bool has_ended;
-    /* For the transport's use: this client created `session`, and only for this entry. */
+    /* For the transport's use: this client created the etcd lease in `session` for this entry
+     * alone, so revoking that lease frees no other lock. */
     bool has_private_lease;
-    const char *foreign_detail; /* pawli_foreign_detail() if pawl did not write it, or NULL */
+    /* If another library wrote the entry, the text for a PAWL_EBUSY that the entry causes (see
+     * pawli_foreign_detail()). NULL for pawl's own entries. */
+    const char *foreign_detail;
 
-    /* A list may leave the rest zero, unless the request asks for details. */
-    int64_t created;      /* creation revision, which increases along the queue */
-    int64_t version;      /* changes with every write */
-    int64_t session;      /* the lease or session that keeps the entry alive */
-    int64_t remaining_ms; /* only for an inspection. 0: unknown; -1: no expiry */
-    const char *value;    /* any text if another library wrote it */
+    /* In a list of the queue, the members below may be zero unless the request has
+     * wants_details. */
+    int64_t created; /* the store's revision at the creation; it orders the queue */
+    int64_t version; /* changes with every write; used for compare-and-swap */
+    int64_t session; /* the lease or session that keeps the entry alive */
+    /* Time until the entry expires. Required only for an inspection. 0: unknown; -1: no expiry. */
+    int64_t remaining_ms;
+    const char *value; /* in the format of record.h, or any text from another library */
 };
 
-/* READ and LIST reflect all writes that completed before, and this client's writes with an unknown
- * outcome, if they took effect. */
+/* The requests that a transport runs on a lock's queue. READ and LIST must reflect every write that
+ * completed before them. They must also reflect this client's writes that got no reply but took
+ * effect, because the recipe reads to find out what happened to such a write. */
 enum pawli_ordered_op {
-    /* Stores the entry with `id` in `entry`. Its `created` is 0 if there is none. */
+    /* Finds the entry with the request's `id`, and returns it in the request's `entry`. If no such
+     * entry exists, sets entry.created to 0. */
     PAWLI_ORDERED_READ,
-    /* Lists the entries, including those of other libraries. */
+    /* Returns the lock's entries in queue order, including those that other libraries wrote. */
     PAWLI_ORDERED_LIST,
-    /* Appends an entry with `id`, `value`, `lease_ms` and the mode and limit of `entry`, and stores
-     * it in `entry`. After an error the recipe looks for the id with READ before it tries again.
-     * With entries_expire the id may exist: then nothing is written, and ttl_ms is 0. */
+    /* Appends an entry with the request's `id`, `value` and `lease_ms`, and with the mode and limit
+     * of `entry`. Returns the new entry in `entry`. After an error, the recipe looks for the id
+     * with READ before it tries again.
+     *
+     * If the transport has entries_expire, another process of the same owner may already have
+     * created an entry with this id. CREATE then writes nothing, returns that entry, and leaves
+     * ttl_ms 0. */
     PAWLI_ORDERED_CREATE,
-    /* Writes `value` if `entry` is unchanged, and stores the new version and session in `entry`.
-     * With lease_ms > 0 this is also the renewal. With 0 the expiry stays as it is, and the entry
-     * may belong to another client. */
+    /* Writes `value` if the stored entry still has the version in `entry`, and returns the new
+     * version and session in `entry`. With lease_ms > 0 the write also renews the entry. With
+     * lease_ms 0 the expiry stays as it is, and the entry may belong to another client, as when an
+     * operator revokes a lock. */
     PAWLI_ORDERED_UPDATE,
-    /* Deletes `entry` if it is unchanged. */
+    /* Deletes the entry if it still has the version in the request's `entry`. */
     PAWLI_ORDERED_REMOVE
 };
 
-/* The request and everything it points to stay valid until done is called. Entries and values that
- * it returns are valid only during done. */
+/* One request from the recipe to a transport, together with its results. The request and everything
+ * it points to stay valid until `done` is called. The entries and values that the transport returns
+ * are valid only during `done`. */
 struct pawli_ordered_request {
     enum pawli_ordered_op op;
     const struct pawli_name *name;
-    const char *id; /* PAWLI_ID_LEN hex digits; NULL for inspect and revoke */
+    /* The id of the caller's entry: PAWLI_ID_LEN hex digits. NULL if the caller has no entry, as
+     * when it inspects or revokes a lock. */
+    const char *id;
     struct pawli_entry entry;
     const char *value;
     int64_t lease_ms;
-    bool renews;     /* the UPDATE renews a granted hold, so it cannot lead to a grant */
-    bool holds_lock; /* waiters depend on this request. It can become true before done. */
-    /* Becomes true if the acquire of a CREATE ends before done. A transport that knows that the
-     * CREATE has not run may then drop it, and report PAWLI_ENTRY_CHANGED. */
+    /* True for an UPDATE that only renews a lock that is already held. It cannot lead to a new
+     * grant. */
+    bool renews;
+    /* The caller's entry holds the lock, so delaying this request delays all waiters. It can become
+     * true while the request is pending. */
+    bool holds_lock;
+    /* Becomes true if an acquire times out or is canceled while its CREATE is pending. A transport
+     * that knows that the CREATE has not run may then drop it, and report PAWLI_ENTRY_CHANGED. */
     bool is_obsolete;
-    /* The wait timeout of the acquire that a CREATE queues or a REMOVE withdraws; otherwise 0. Near
-     * that time the store may delete the entry, if it is unchanged and has never held the lock. */
+    /* When the waiter gives up. Set for the CREATE that queues a waiter and for the REMOVE that
+     * withdraws it; otherwise 0. Near that time the store may delete the entry instead of handing
+     * it the lock, if the entry is unchanged and has never held the lock. */
     int64_t timeout_ns;
-    /* The entry may get a lease that began shortly before: see pawli_ordered_can_share_lease(). */
+    /* The write may reuse a lease that this client has just requested for other entries, instead of
+     * a new lease. See pawli_ordered_can_share_lease(). */
     bool may_share_lease;
-    int64_t promised_ns; /* no handle of the entry has a later deadline */
+    /* The latest deadline that a holder of this entry may have been given, in any process. A shared
+     * lease must last at least until then. */
+    int64_t promised_ns;
 
-    /* What a list must provide. */
-    bool wants_list;    /* set for LIST, and for a CREATE that also lists after its write */
-    bool may_lag;       /* it need only reflect the writes to `entry` */
-    bool knows_offset;  /* token_offset is set already */
-    bool for_reader;    /* otherwise a downgrade of the first entry does not matter either */
-    bool only_holders;  /* no grant rests on it, and it may omit the waiters */
-    bool wants_details; /* all members of the entries, except remaining_ms */
-    bool is_inspection; /* also remaining_ms, of the first PAWL_INFO_LIST_MAX holders */
+    /* The reply must include a list of the queue. Set for LIST, and for a CREATE that lists after
+     * its write. The six flags below say what that list must provide. */
+    bool wants_list;
+    /* The list may be out of date, as from a follower, if it reflects all writes to `entry`. */
+    bool may_lag;
+    /* The caller has filled in token_offset, so the transport need not read it from the store. */
+    bool knows_offset;
+    /* The caller wants a shared lock, so the list must show whether the first entry was downgraded
+     * from exclusive to shared. Other callers have to wait in either case. */
+    bool for_reader;
+    /* The list may omit the waiters. It serves only admission control, and never grants a lock. */
+    bool only_holders;
+    /* The list must fill in all members of each entry, except remaining_ms. */
+    bool wants_details;
+    /* For pawl_inspect(): the first PAWL_INFO_LIST_MAX holders in the list must have
+     * remaining_ms. */
+    bool is_inspection;
 
-    /* The list. */
+    /* The result of a request with wants_list: the entries in queue order. */
     const struct pawli_entry *entries;
     size_t n_entries;
-    int64_t revision;      /* passed on to watch */
-    uint64_t token_offset; /* the stored offset. A token is created + offset. */
-    int64_t list_again_ns; /* if not 0: this long after the reply, the queue can move unreported */
-    /* After READ and REMOVE: the entry that was passed in may have ended without leaving the queue.
-     * Only a list or an event can then show that the lock has passed on. */
+    /* The store's revision when it read the list. Watches report the changes after this
+     * revision. */
+    int64_t revision;
+    /* The offset that `pawl init` has stored. An entry's fencing token is `created` plus this
+     * offset. */
+    uint64_t token_offset;
+    /* If not 0, waiters must list the queue again this long after the reply, because by then the
+     * queue can change without a notification. */
+    int64_t list_again_ns;
+    /* A result of READ and REMOVE: the caller's entry is no longer valid, but may still block the
+     * queue (see pawli_entry.has_ended). The recipe must then not grant the lock to the next waiter
+     * until a list or an event shows that the entry has left. */
     bool still_queued;
     /* After CREATE and UPDATE: the entry lives at least this long after submit was called. */
     int64_t ttl_ms;
 
-    /* result: 0, PAWLI_ENTRY_CHANGED or an error. May call the transport and free the request.
-     * PAWL_ECONNECT, PAWL_ERESOLVE, PAWL_EAUTH and PAWL_EADDRESS mean that nothing was written. */
+    /* Completes the request with 0, PAWLI_ENTRY_CHANGED or an error. The callback may call the
+     * transport and may free the request. PAWL_ECONNECT, PAWL_ERESOLVE, PAWL_EAUTH and
+     * PAWL_EADDRESS must mean that nothing was written. */
     void (*done)(struct pawli_ordered_request *request, int result, const char *detail);
-    /* For the transport's use. */
+    /* For the transport's use while it queues or retries the request. */
     struct pawli_list link;
     int64_t give_up_ns;
 };
 
-/* A lost event only delays a grant, because waiters also poll slowly. GONE and SHARED must be true,
- * because they grant the lock. */
+/* What a watch reports about an entry. Losing an event only delays a grant, because waiters also
+ * poll slowly. But GONE and SHARED must never be reported falsely: the next waiter may get the lock
+ * from them without another read. */
 enum pawli_watch_event {
     PAWLI_WATCH_GONE,   /* the entry has been deleted */
-    PAWLI_WATCH_SHARED, /* the entry has been downgraded */
+    PAWLI_WATCH_SHARED, /* the entry has been downgraded from exclusive to shared */
     PAWLI_WATCH_UNKNOWN /* something may have changed, or the watch broke */
 };
 
-/* Reports changes since a list was read, but never from inside the transport's watch function. */
+/* Asks a transport to report changes of one entry, or of a whole queue, since the queue was listed.
+ * The transport must not report them from inside its `watch` function. */
 struct pawli_ordered_watch {
     const struct pawli_name *name;
-    struct pawli_entry entry; /* as listed, without the value. An empty key: the whole queue. */
-    bool on_downgrade;        /* also fire if the entry becomes shared */
-    int64_t revision;         /* of the list */
-    void *handle;             /* what the transport's watch function returned */
+    /* The entry to watch, as it was listed but without its value. An empty key means the whole
+     * queue. */
+    struct pawli_entry entry;
+    bool on_downgrade; /* report a change to shared mode, in addition to a deletion */
+    int64_t revision;  /* report changes after this revision, at which the queue was listed */
+    void *handle;      /* what the transport's watch function returned */
 
-    /* Private to the view. */
+    /* Private to view.c. */
     struct pawli_view *view;
     struct pawli_list link;
     struct pawli_map_node node;
@@ -147,98 +201,127 @@ struct pawli_ordered_watch {
 
 struct pawli_ordered_store;
 
+/* The properties and functions that a store provides to the recipe. */
 struct pawli_ordered_transport {
-    const char *foreign_layout; /* pawl_lock_info.layout of another library's lock */
-    const char *ended_detail;   /* explains why an entry that has ended keeps a lock busy */
-    /* False if an entry that is not renewed lives as long as the client's session. The recipe then
-     * never gives up a removal, and also removes detached and revoked entries when they are due. */
+    /* What pawl_lock_info.layout shows for a lock that another library holds, such as "curator". */
+    const char *foreign_layout;
+    /* The error detail of PAWL_EBUSY if the first entry in the queue has `has_ended` set. */
+    const char *ended_detail;
+    /* True if the store deletes an entry that is not renewed. False if the entry lives as long as
+     * the client's session, as on ZooKeeper. In that case the recipe retries a removal until it
+     * succeeds, and removes detached and revoked entries itself when their leases end. */
     bool entries_expire;
     bool watches_queue; /* one watch can report all deletions in a queue */
-    /* Instead of deletions, it reports the entries that they let in. The view then drops nothing.
-     */
+    /* True if the store reports which entries get the lock after a removal, as PostgreSQL does,
+     * instead of reporting deletions. The client then never deletes entries from its cached list of
+     * the queue. */
     bool reports_grants;
 
-    /* Returns an error, or 0 and calls done later, within the connect and command timeouts. */
+    /* Starts a request. Either returns an error, or returns 0 and calls request->done later, within
+     * the connect and command timeouts. */
     int (*submit)(struct pawli_ordered_store *store, struct pawli_ordered_request *request);
-    /* Returns a handle, or NULL if out of memory. Each handle is passed to unwatch once. Without
-     * these two, a transport uses list_again_ns and reports what it learns about any queue. */
+    /* Starts a watch. Returns a handle, or NULL if out of memory. Each handle is passed to
+     * `unwatch` once. A transport without watches leaves both functions NULL, and sets
+     * list_again_ns in each list so that waiters poll. It may also call
+     * pawli_ordered_entry_granted() and pawli_ordered_queue_changed(). */
     void *(*watch)(struct pawli_ordered_store *store, struct pawli_ordered_watch *watch);
     void (*unwatch)(void *handle);
-    /* Optional. The lease that a request for lease_ms gets. session is 0 before the entry exists.
-     */
+    /* Optional. Returns the lease that the store really gives for a request of lease_ms, after
+     * rounding or capping it. `session` is that of the entry, or 0 before the entry exists. */
     int64_t (*effective_lease_ms)(struct pawli_ordered_store *store, int64_t session,
                                   int64_t lease_ms);
-    /* Optional. A caller asks for the status. A transport that connects on demand does so now. */
+    /* Optional. Called when the store's status is requested. A transport that connects only on
+     * demand starts to connect. */
     void (*wake)(struct pawli_ordered_store *store);
-    /* Optional. What an entry of this lock counts toward PAWLI_SESSION_BYTES_MAX. */
+    /* Optional. Returns how many bytes an entry of this lock counts toward the client's limit,
+     * PAWLI_SESSION_BYTES_MAX. */
     size_t (*entry_bytes)(struct pawli_ordered_store *store, const struct pawli_name *name);
 };
 
-/* First member of the transport's per-client state. */
+/* The recipe's state for one client. A transport's own state begins with this struct. */
 struct pawli_ordered_store {
     struct pawli_store base;
     const struct pawli_store_env *env;
     const struct pawli_ordered_transport *transport;
 
-    /* Kept up to date by the transport. See pawli_backend.status. */
+    /* The connection's status, as pawli_backend.status returns it. The transport updates this group
+     * of members. */
     int status;
     const char *detail;
-    const char *no_reply_detail; /* a likely cause if an acquire times out unanswered, or NULL */
-    int64_t backoff_end_ns;      /* refused requests are held back until then, so no reply is due */
+    /* The likely cause to show when an acquire times out without a reply from the store, or
+     * NULL. */
+    const char *no_reply_detail;
+    /* Until this time the transport delays requests that the store has refused. A missing reply
+     * before then is no sign of an outage. */
+    int64_t backoff_end_ns;
     struct pawli_store_stats stats;
 
-    /* Read by the transport. */
-    size_t n_waiters;             /* entries whose queues must be followed */
+    /* The recipe updates these two members, and the transport may read them. */
+    size_t n_waiters;             /* how many of this client's entries wait for a lock */
     struct pawli_list contenders; /* empty if no lock is held, awaited or being released */
 
-    /* Private to the recipe. */
-    struct pawli_map views;    /* by name */
-    struct pawli_map by_owner; /* the contenders, by name and owner */
+    /* Private to recipe.c and view.c. */
+    struct pawli_map views;    /* this client's cached queues, by lock name */
+    struct pawli_map by_owner; /* each owner's struct contender, by lock name and owner */
     size_t n_in_flight, n_stalled;
-    size_t reserved_bytes;                   /* by all contenders */
-    struct pawli_list backlog, late_backlog; /* contenders that wait to send an acquire */
+    /* The size of all entries of this client, as counted toward PAWLI_SESSION_BYTES_MAX. */
+    size_t reserved_bytes;
+    /* Acquires that have not been sent because too many requests are in flight. Those that have
+     * waited for over a second move to late_backlog, which is served last. */
+    struct pawli_list backlog, late_backlog;
     struct pawli_timer backlog_timer;
     int64_t replied_ns; /* when a reply last showed that the store works */
-    /* Since when requests get no reply, or the transport reports an error. Otherwise 0. */
+    /* When a possible outage began: the time of the first request that has had no reply, or of the
+     * transport's first error. 0 while the store replies. */
     int64_t silent_since_ns;
     bool closing;
 };
 
-/* Sets all of store. The capabilities follow from transport->entries_expire. */
+/* Initializes every member of `store`. Minimum holds, re-entry from other clients, detach and
+ * extend are enabled only if the transport has entries_expire. */
 void pawli_ordered_init(struct pawli_ordered_store *store, const struct pawli_backend *backend,
                         const struct pawli_ordered_transport *transport,
                         const struct pawli_store_env *env);
-/* Call this first in close, then fail all pending requests. Nothing more is submitted. */
+/* Shuts the recipe down, after which it submits no more requests. A backend's close function calls
+ * this first, and then fails all pending requests. */
 void pawli_ordered_close(struct pawli_ordered_store *store);
-/* Reports the state of the connection to the engine. With 0, failed requests are retried now. */
+/* Reports to the engine that the connection is usable (0) or has failed. With 0, failed requests
+ * are retried at once. */
 void pawli_ordered_set_state(struct pawli_ordered_store *store, int result, const char *detail);
-/* Reports how many requests wait for something that blocks only their own lock. They do not count
- * as load, or enough of them would keep the acquires of all other locks in the backlog. */
+/* Reports how many requests are blocked by something that affects only their own lock, such as a
+ * locked file. They do not count toward the limit on requests in flight. If they did, they could
+ * use up that limit and stop the acquires of all other locks. */
 void pawli_ordered_set_stalled(struct pawli_ordered_store *store, size_t n_stalled);
-/* The entries of this session are gone. Holders lose their locks, and waiters queue again. */
+/* Reports that a session has expired, and its entries with it. Their holders are notified of the
+ * loss, and their waiters queue again. */
 void pawli_ordered_session_lost(struct pawli_ordered_store *store, int64_t session);
 
-/* Whether a request with may_share_lease can use an existing lease of lease_ms, which this client
- * requested at sent_ns. Call pawli_freeze_sample() before requesting such a lease. */
+/* Returns whether a request with may_share_lease can reuse an existing lease, which this client
+ * requested at sent_ns with a length of lease_ms. Call pawli_freeze_sample() before requesting such
+ * a lease, so that a later pause of the virtual machine can be detected. */
 bool pawli_ordered_can_share_lease(const struct pawli_ordered_store *store,
                                    const struct pawli_ordered_request *request, int64_t sent_ns,
                                    int64_t lease_ms);
 
-/* Calls unwatch and frees the watch. For a whole queue, the event is PAWLI_WATCH_UNKNOWN. */
+/* Reports an event and ends the watch: calls the transport's `unwatch`, and frees `watch`. For a
+ * watch of a whole queue, the event must be PAWLI_WATCH_UNKNOWN. */
 void pawli_watch_fired(struct pawli_ordered_watch *watch, enum pawli_watch_event event);
-/* For a whole queue: this key was deleted at this revision. The key is empty if unknown entries may
- * have been deleted. Does not call the transport. */
+/* Reports to a watch of a whole queue that `key` was deleted at `revision`. An empty key means that
+ * deletions may have been missed, and makes the client list the queue again. The watch continues,
+ * and this function does not call the transport. */
 void pawli_watch_deleted(struct pawli_ordered_watch *watch, const char *key, int64_t revision);
 
-/* For a transport without watches. The name has its prefix. They do not call the transport.
- * This entry, of which key and created are set, now holds the lock. */
+/* For a transport without watches: reports that `entry` has got the lock. Only entry->key and
+ * entry->created are used. `name` includes the client's prefix. Does not call the transport. */
 void pawli_ordered_entry_granted(struct pawli_ordered_store *store, const char *name,
                                  size_t name_len, const struct pawli_entry *entry);
-/* The queue has changed in another way. */
+/* For a transport without watches: reports that a lock's queue has changed, so that this client's
+ * waiters list it again. `name` includes the client's prefix. Does not call the transport. */
 void pawli_ordered_queue_changed(struct pawli_ordered_store *store, const char *name,
                                  size_t name_len);
 
-/* Passes the matching names to scan->add, and consumes them. Each name ends with a NUL. */
+/* Helps to list locks. Consumes `names`, a sequence of NUL-terminated lock names, and passes those
+ * that match the client's prefix and scan->pattern to scan->add. */
 int pawli_scan_names(const struct pawli_admin *admin, struct pawli_scan *scan,
                      struct pawli_buf *names);
 

@@ -1,3 +1,4 @@
+/* Parses and formats the value of a queue entry, and counts the holders of a queue. */
 #include "backend/ordered/record.h"
 
 #include <inttypes.h>
@@ -20,9 +21,11 @@
 #define COUNT_DIGITS 6
 #define COUNT_MAX 999999
 #define HOLD_LEN ((size_t)PAWLI_ID_LEN + COUNT_DIGITS + 4)
-#define TIME_MAX_MS (INT64_C(1) << 43) /* fits in nanoseconds */
+/* The largest timestamp that a record may contain. In nanoseconds it still fits into an int64_t. */
+#define TIME_MAX_MS (INT64_C(1) << 43)
 
-/* Copies the line that follows the newline at *at, and stops at its end. */
+/* *at must point to a newline. Copies the line after it, and moves *at to the newline that ends
+ * that line. Returns false if the line is missing or too long. */
 static bool read_line(char **at, char *line, size_t size)
 {
     char *end = **at == '\n' ? strchr(*at + 1, '\n') : NULL;
@@ -130,7 +133,8 @@ char *pawli_record_format(const struct pawli_record *record, const char *drop_id
     if (add != NULL)
         (void)snprintf(end, HOLD_LEN + 1, "%s %0*d %c\n", add->id, COUNT_DIGITS, 1,
                        '0' + (int)add->mode);
-    /* Downgrade when only shared holds remain. */
+    /* If the owner's last exclusive hold (mode 0) is gone and shared holds remain, change the mode
+     * in the header to shared. This downgrade lets other readers in. */
     if (record->mode == PAWL_MODE_EXCLUSIVE && *holds != '\0' && strstr(holds, " 0\n") == NULL)
         value[sizeof MAGIC] = '0' + PAWL_MODE_SHARED;
     return value;

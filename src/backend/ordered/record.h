@@ -1,10 +1,12 @@
-/* The value of an entry, and the rule that decides which entries hold the lock.
+/* The record, which is the text that a queue entry stores as its value, and the rule that decides
+ * which entries hold the lock. A record has this format:
  *
  *     pawl2 MODE LIMIT REVOKED QUEUED SINCE LEASE TTL HARD_DEADLINE MIN_HOLD_END
  *     PROCESS
  *     OWNER
- *     HOLD_ID COUNT MODE  (one line for each hold)
- */
+ *     HOLD_ID COUNT MODE
+ *
+ * The last line is repeated for each hold, that is, for each acquire by the owner. */
 #ifndef PAWLI_BACKEND_ORDERED_RECORD_H
 #define PAWLI_BACKEND_ORDERED_RECORD_H
 
@@ -18,27 +20,32 @@
 #include "backend/ordered/recipe.h"
 #include "platform/platform.h"
 
-#define PAWLI_TOKEN_PART_MAX (INT64_C(1) << 52) /* an offset plus a revision stays below 2^53 */
+/* A fencing token is an offset plus a revision. This limit on each part keeps the sum below 2^53,
+ * so that a double represents it exactly. */
+#define PAWLI_TOKEN_PART_MAX (INT64_C(1) << 52)
 
 struct pawli_record {
-    enum pawl_mode mode; /* exclusive if any hold is */
-    int limit;           /* 0 unless it is a semaphore */
+    enum pawl_mode mode; /* exclusive if any of the owner's holds is exclusive */
+    int limit;           /* the number of permits of a semaphore; otherwise 0 */
     bool revoked;
     int64_t lease_ms;
-    int64_t ttl_ms; /* no handle was given a deadline more than this long after the write */
-    /* Unix times on the writer's clock, or 0. Mutual exclusion does not depend on them. */
+    /* Every deadline that the owner has been given is at most this long after the write of this
+     * record. The owner's other processes read it so that they do not shorten the lease. */
+    int64_t ttl_ms;
+    /* The next four members are Unix times on the writer's clock, or 0. Mutual exclusion does not
+     * depend on them, so a wrong clock cannot cause two holders. */
     int64_t queued_ms;
     int64_t since_ms;
     int64_t hard_deadline_ms;
     int64_t min_hold_end_ms;
     char process[160];
     char owner[PAWL_OWNER_TEXT_MAX + 1];
-    const char *holds; /* points into the parsed value */
+    const char *holds; /* the lines of the holds; points into the text that was parsed */
     int n_holds;
 };
 
-/* Returns false if the value is NULL or not pawl's. The record is then that of an exclusive lock.
- */
+/* Parses an entry's value. Returns false if the value is NULL or not in pawl's format. *ret_record
+ * then describes an exclusive lock without holds, so an unknown entry excludes everybody else. */
 bool pawli_record_parse(const char *value, struct pawli_record *ret_record);
 /* Whether pawl wrote the value in another format version. The value may be NULL. */
 bool pawli_record_has_other_version(const char *value);
@@ -48,20 +55,23 @@ bool pawli_record_has_hold(const struct pawli_record *record, const char *id);
 char *pawli_record_format(const struct pawli_record *record, const char *drop_id,
                           const struct pawli_hold *add);
 
-/* The number of handles that rely on the holds. Only for display. */
+/* Returns the owner's re-entry count: the sum of the counts of all holds. Only for display. */
 int pawli_record_count_handles(const struct pawli_record *record);
-/* Stores the count of a listed hold in `value`, from which the record was parsed. */
+/* Overwrites the hold's re-entry count in `value`, the text from which `record` was parsed. Does
+ * nothing if the record does not contain the hold. */
 void pawli_record_set_count(const struct pawli_record *record, char *value,
                             const struct pawli_hold *hold);
 
-/* Returns the stored token offset, or -1 unless value is a number from 0 to 2^52. */
+/* Parses the stored offset of fencing tokens. Returns -1 unless it is a number from 0 to 2^52. */
 int64_t pawli_parse_token_offset(const char *value, int len);
 
 /* Sets the mode and limit of an entry from its value. */
 void pawli_entry_set_mode(struct pawli_entry *entry);
 /* How many owners may hold a lock of this kind at once. */
 size_t pawli_capacity(enum pawl_mode mode, int limit);
-/* The holders are the leading entries with the mode and limit of the first, up to its capacity. */
+/* Returns how many entries at the front of a queue hold the lock. They are the leading entries with
+ * the same mode and limit as the first: one writer, any number of readers, or up to a semaphore's
+ * limit. */
 size_t pawli_count_holders(const struct pawli_entry *entries, size_t n_entries);
 
 static inline int64_t pawli_unix_ms(void)

@@ -1,3 +1,5 @@
+/* Keeps a client's cached copy of a lock's queue up to date with lists and watches, and notifies
+ * the client's waiters when they get the lock. See view.h. */
 #include "backend/ordered/view.h"
 
 #include <stdbool.h>
@@ -19,18 +21,19 @@
 #include "util/map.h"
 #include "util/timers.h"
 
-/* A client follows every deletion only while its first waiter is this close to the front. If all
- * clients did, each release would wake them all. A running watch of the whole queue is kept for
- * longer, because starting it again costs a list. */
+/* A client watches every deletion in a queue only while its first waiter is within this many places
+ * of the front. If all clients did so, each release would wake them all. The larger limit applies
+ * while a watch of the whole queue is running, because restarting that watch costs another list. */
 #define NEAR_PLACES 8
 #define NEAR_PLACES_WHILE_WATCHING 32
-/* How soon a waiter notices that its entry was deleted, or that its watch is silent. */
+/* A waiting client lists the queue at least this often. That is how it notices that its own entry
+ * was deleted, or that a watch has silently stopped working. */
 #define POLL_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
-/* An operator may have deleted the waiter's own entry since the last list, and no watch reports
- * that. So no lock is granted from a list that is older than this. */
+/* No lock is granted from a cached queue that was listed longer ago than this. An operator may have
+ * deleted the waiter's own entry since then, and a client does not watch that entry. */
 #define LIST_TRUSTED_NS (1000 * PAWLI_NS_PER_MS)
-/* A client knows when it removes an entry, so it watches its own entries only if the queue stalls.
- */
+/* A client knows when it removes one of its own entries, so it normally needs no watch on them. It
+ * starts one only after the queue has not moved for this long. */
 #define STALLED_QUEUE_NS (100 * PAWLI_NS_PER_MS)
 
 struct deletion {
@@ -90,8 +93,9 @@ void pawli_view_delete(struct pawli_view *view, const char *key, int64_t revisio
     drop_entry(view, key, revision);
     if (!view->is_listing)
         return;
-    /* The store may have read the list in flight before this deletion. That list would restore the
-     * entry, and no watch would report it again. So the deletion is applied to that list too. */
+    /* A list is in flight, and the store may have read it before this deletion. Its reply would put
+     * the entry back into the cache, and no watch would report the deletion again. Remember the
+     * deletion, to apply it to that reply. */
     memcpy(deletion.key, key, strlen(key) + 1);
     if (!pawli_buf_append(&view->deletions, &deletion, sizeof deletion))
         pawli_view_mark_stale(view);
@@ -156,7 +160,7 @@ static struct pawli_ordered_watch *find_watch(const struct pawli_view *view, con
     return NULL;
 }
 
-/* Accepts NULL. */
+/* Stops and frees a watch. Does nothing if `watch` is NULL. */
 static void stop_watch(struct pawli_view *view, struct pawli_ordered_watch *watch)
 {
     if (watch == NULL)
@@ -191,7 +195,7 @@ void pawli_watch_deleted(struct pawli_ordered_watch *watch, const char *key, int
         pawli_view_delete(watch->view, key, revision);
 }
 
-/* Returns NULL if this client has no contender for the lock. */
+/* Returns the cached queue of the named lock, or NULL if this client is not using the lock. */
 static struct pawli_view *find_view(const struct pawli_ordered_store *store, const char *name,
                                     size_t len)
 {
@@ -220,7 +224,8 @@ void pawli_ordered_entry_granted(struct pawli_ordered_store *store, const char *
             return;
         }
     }
-    /* The report can overtake the reply that makes the entry a waiter. */
+    /* No waiter has the granted entry. The notification may have arrived before the reply to the
+     * entry's CREATE, so list the queue again in order not to miss the grant. */
     pawli_view_mark_stale(view);
 }
 
@@ -233,7 +238,8 @@ void pawli_ordered_queue_changed(struct pawli_ordered_store *store, const char *
         pawli_view_mark_stale(view);
 }
 
-/* If this fails, the waiters are left to poll. */
+/* Starts to watch an entry, unless a sufficient watch exists. A failure is ignored, because the
+ * waiters also poll. */
 static void start_watch(struct pawli_view *view, const struct pawli_entry *entry, bool on_downgrade)
 {
     struct pawli_ordered_watch *watch = find_watch(view, entry->key);
@@ -268,7 +274,8 @@ static void watch_entry(struct pawli_view *view, const struct pawli_entry *entry
         start_watch(view, entry, on_downgrade);
 }
 
-/* Watches what must change before the entry at position `own` can hold the lock. */
+/* Watches the entries that must leave or downgrade before the entry at index `own` gets the
+ * lock. */
 static void watch_blockers(struct pawli_view *view, size_t own)
 {
     static const struct pawli_entry whole_queue;
@@ -292,9 +299,10 @@ static void watch_blockers(struct pawli_view *view, size_t own)
         for (size_t i = 0; i < own; i++)
             watch_entry(view, &entries[i], false);
     } else {
-        /* Of any `capacity` entries ahead, one must leave. The nearest ones leave last. But the
-         * event leads to a list, so skip the very nearest: that list then overlaps with its work.
-         */
+        /* Far from the front, watch only `capacity` of the entries ahead: at least one of them must
+         * leave before this waiter can get the lock. Near entries leave last, which avoids early
+         * wake-ups. The direct predecessor is skipped, so that the list that follows the event runs
+         * while that predecessor still holds the lock. */
         for (size_t i = own - 1 - capacity; i < own - 1; i++)
             watch_entry(view, &entries[i], false);
     }
@@ -322,8 +330,9 @@ void pawli_view_remove_waiter(struct pawli_view *view, struct pawli_waiter *wait
     schedule_update(view, 0);
 }
 
-/* Notifies the waiters that hold the lock. Returns the position of the first one that does not, or
- * n_entries if that takes a new list. */
+/* Notifies this client's waiters that have reached the front of the cached queue, and so hold the
+ * lock. Returns the index of the first waiter that is still blocked. Returns n_entries if no waiter
+ * is left, or if a new list is needed to decide. */
 static size_t grant_front_waiters(struct pawli_view *view)
 {
     size_t own = 0, n_holders = 0;
@@ -334,7 +343,8 @@ static size_t grant_front_waiters(struct pawli_view *view)
         own += pawli_find_entry(view->entries + own, view->n_entries - own, first->entry);
         if (own == view->n_entries)
             break;
-        if (first->entry->mode == PAWL_MODE_SHARED) /* its owner may have downgraded it */
+        /* The waiter's entry may have been downgraded to shared since the queue was listed. */
+        if (first->entry->mode == PAWL_MODE_SHARED)
             view->entries[own].mode = PAWL_MODE_SHARED;
         if (own >= n_holders)
             n_holders = pawli_count_holders(view->entries, view->n_entries);
@@ -347,7 +357,8 @@ static size_t grant_front_waiters(struct pawli_view *view)
     return view->n_entries;
 }
 
-/* The first waiter has to wait, and therefore all of them do. */
+/* Notifies each new waiter that the lock is busy. Called when this client's first waiter is
+ * blocked, which means that all waiters behind it are blocked. */
 static void notify_new_waiters(struct pawli_view *view)
 {
     FOR_EACH (struct pawli_waiter, waiter, &view->waiters, link) {
@@ -358,6 +369,8 @@ static void notify_new_waiters(struct pawli_view *view)
     view->has_new_waiters = false;
 }
 
+/* Runs after each change and when a poll is due. Grants the lock to the waiters at the front. For
+ * the remaining waiters, it starts watches or requests a new list. */
 static void update_view(struct pawli_timer *timer)
 {
     struct pawli_view *view = PAWLI_CONTAINER(timer, struct pawli_view, timer);
@@ -369,7 +382,8 @@ static void update_view(struct pawli_timer *timer)
     if (pawli_boot_ns() < poll_ns) {
         schedule_update(view, poll_ns);
     } else {
-        /* A watch can fail without notice, so the queue's watch starts again after the poll. */
+        /* It is time to poll. A watch can fail without notice, so also stop the watch of the whole
+         * queue. It is started again after the new list. */
         view->is_stale = true;
         stop_watch(view, find_watch(view, ""));
     }

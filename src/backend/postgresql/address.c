@@ -28,11 +28,12 @@
     "dataSource initialCatalog trusted_connection multipleActiveResultSets encrypt charset"
 #define DEFAULT_PORT 5432
 #define MYSQL_PORT 3306
-#define DEFAULT_SOCKET_FOLDER "/var/run/postgresql" /* as in the Linux distributions' libpq */
-#define ITEM_SIZE 300                               /* for a host with its port */
+/* The default of libpq as Linux distributions build it. */
+#define DEFAULT_SOCKET_FOLDER "/var/run/postgresql"
+#define ITEM_SIZE 300 /* buffer size for one item of a list, such as host:port */
 
-/* Npgsql's names, without their spaces. Those that differ from libpq's only in case need no entry.
- */
+/* Maps the parameter names of Npgsql, the .NET driver, to those of libpq and pawl. The names are
+ * written without their spaces. A name that differs from libpq's only in case needs no entry. */
 static const struct pawli_alias aliases[] = {
     { "host", "host server", 0 },
     { "dbname", "database db", 0 },
@@ -51,12 +52,14 @@ static const struct pawli_alias aliases[] = {
     { 0 },
 };
 
-/* These only tune another client, or the sessions in which it runs the application's SQL. */
+/* Parameters that pawl accepts and ignores, so that an application can reuse its connection string.
+ * They only tune another driver, or the sessions in which it runs the application's SQL. */
 static const char ignored[] =
-    /* libpq. There is only one primary, so the order of the hosts does not matter. */
+    /* libpq's parameters. load_balance_hosts has no effect, because pawl needs the one primary. */
     "client_encoding fallback_application_name gssdelegation gsslib krbsrvname load_balance_hosts "
     "sslcompression "
-    /* Npgsql 4 to 10. Since version 8 it ignores TrustServerCertificate too. */
+    /* The parameters of Npgsql 4 to 10. Npgsql itself ignores TrustServerCertificate since version
+     * 8. */
     "arrayNullabilityMode autoPrepareMinUsages cancellationTimeout clientEncoding "
     "connectionIdleLifetime connectionLifetime connectionPruningInterval convertInfinityDateTime "
     "encoding enlist entityAdminDatabase entityTemplateDatabase hostRecheckSeconds "
@@ -67,10 +70,10 @@ static const char ignored[] =
     "serverCompatibilityMode socketReceiveBufferSize socketSendBufferSize tcpKeepAlive "
     "tcpKeepAliveInterval tcpKeepAliveTime timezone trustServerCertificate usePerfCounters "
     "useSslStream writeBufferSize writeCoalescingBufferThresholdBytes "
-    /* Prisma and pgx */
+    /* The parameters of the drivers Prisma and pgx. */
     "connection_limit pgbouncer pool_max_conns pool_min_conns pool_timeout schema search_path";
 
-/* These go to libpq unchanged. */
+/* Parameters that pawl passes on to libpq unchanged. */
 static const char *const passed_to_libpq[] = {
     "application_name",
     "options",
@@ -87,11 +90,11 @@ static const char *const numbers_for_libpq[] = {
     "keepalives_interval", "tcp_user_timeout", "sslsni",
 };
 
-/* libpq reads its environment variables itself. But pawl overrides or checks these settings, and an
- * older libpq would ignore some of them. */
+/* Environment variables that pawl reads into parameters. libpq would read them itself, but pawl has
+ * to override or check these settings, and an older libpq would silently ignore some of them. */
 static const struct {
     const char *variable, *name;
-    bool is_only_for_urls; /* Npgsql does not read it */
+    bool is_only_for_urls; /* not applied to an Npgsql string, because Npgsql ignores it */
 } variables[] = {
     { "PGHOSTADDR", "hostaddr", true },
     { "PGCONNECT_TIMEOUT", "connect_timeout", true },
@@ -118,7 +121,8 @@ static bool is_npgsql(const struct pawli_url *url)
     return url->separator == ';';
 }
 
-/* For libpq and Npgsql, an empty value selects the default. */
+/* Returns a parameter's value and marks it as used. Returns NULL if the value is missing or empty,
+ * because for libpq and Npgsql an empty value selects the default. */
 static const char *take_param(struct pawli_url *url, const char *name)
 {
     const char *value = pawli_url_take(url, name);
@@ -126,8 +130,8 @@ static const char *take_param(struct pawli_url *url, const char *name)
     return value != NULL && value[0] != '\0' ? value : NULL;
 }
 
-/* Copies the first item of a list with commas, and advances *@list, to NULL after the last item.
- * Returns the item without the spaces around it. One that does not fit is returned as "?". */
+/* Copies the first item of a comma-separated list, and advances *@list, to NULL after the last
+ * item. Returns the item without the spaces around it, or "?" if it is too long. */
 static char *next_item(const char **list, char item[ITEM_SIZE])
 {
     size_t len = strcspn(*list, ",");
@@ -138,7 +142,8 @@ static char *next_item(const char **list, char item[ITEM_SIZE])
     return pawli_text_trim(item);
 }
 
-/* Returns the choice that @text names, or NULL. Npgsql writes verify-full as VerifyFull. */
+/* Returns the choice that matches @text, or NULL. Case is ignored and hyphens are optional, because
+ * Npgsql writes verify-full as VerifyFull. */
 static const char *find_choice(const char *text, const char *const *choices)
 {
     for (; *choices != NULL; choices++) {
@@ -161,7 +166,8 @@ static int fail_choice(const char *name, const char *const *choices)
     return pawli_url_error("%s must be one of: %s", name, list);
 }
 
-/* Replaces the parameter's value, if it has one, by libpq's spelling. @choices ends with NULL. */
+/* Checks that the parameter, if it is set, is one of @choices, and replaces its value by libpq's
+ * spelling. @choices ends with NULL. */
 static int normalize_choice(struct pawli_url *url, const char *name, const char *const *choices)
 {
     struct pawli_url_param *param = pawli_url_find_param(url, name);
@@ -177,7 +183,8 @@ static int normalize_choice(struct pawli_url *url, const char *name, const char 
 /* Adds "host[:port]", where the host may also be empty or a socket's folder. */
 static int add_host(struct pawli_url *url, char *text, uint16_t default_port)
 {
-    /* A folder may contain colons, as /cloudsql/project:region:instance does. */
+    /* Only digits after the last colon are a port, because a socket's folder may contain colons, as
+     * /cloudsql/project:region:instance does. */
     char *colon = strrchr(text, ':');
     bool has_port = colon != NULL && pawli_text_consists_of(colon + 1, PAWLI_DIGITS);
     int64_t port = has_port ? pawli_text_parse_number(colon + 1, UINT16_MAX) : default_port;
@@ -190,7 +197,8 @@ static int add_host(struct pawli_url *url, char *text, uint16_t default_port)
         return pawli_url_error("the port must be from 1 to 65535; use %s", url->form);
     if (has_port)
         *colon = '\0';
-    /* After a wrong separator, as in "Host=/tmp Password=...", the folder would hold a secret. */
+    /* Reject '=' in a folder. After a wrong separator, as in "Host=/tmp Password=...", the password
+     * would become part of the folder's name, which appears in logs. */
     if (strlen(text) > PAWLI_UNIX_PATH_MAX || strchr(text, '=') != NULL)
         return pawli_url_error("a socket's folder has at most %d bytes and no '='; use %s",
                                (int)PAWLI_UNIX_PATH_MAX, url->form);
@@ -200,7 +208,8 @@ static int add_host(struct pawli_url *url, char *text, uint16_t default_port)
     return 0;
 }
 
-/* The ports that the URL has before its path are kept: "postgresql://:5433/db?host=/tmp". */
+/* Replaces the URL's hosts by the comma-separated @list. A host without a port keeps the port that
+ * the URL had, as in "postgresql://:5433/db?host=/tmp". */
 static int replace_hosts(struct pawli_url *url, const char *list)
 {
     size_t n_old = url->n_endpoints;
@@ -217,7 +226,8 @@ static int replace_hosts(struct pawli_url *url, const char *list)
     return rc;
 }
 
-/* @list has one port for all hosts, or one for each. A host's own port stays unless @overrides. */
+/* Sets the hosts' ports from @list, which has one port for all hosts or one for each. A host that
+ * already has a port keeps it, unless @overrides is set. */
 static int apply_ports(struct pawli_url *url, const char *list, bool overrides)
 {
     bool is_one_port = strchr(list, ',') == NULL;
@@ -241,8 +251,8 @@ static int apply_ports(struct pawli_url *url, const char *list, bool overrides)
                : pawli_url_error("give one port for all hosts, or one for each host");
 }
 
-/* libpq takes a missing host or port from the environment. pawl has to do that in its place,
- * because it looks up the hosts itself. Npgsql does not read these variables. */
+/* Takes a missing host or port from PGHOST and PGPORT. libpq would normally do that, but pawl
+ * resolves the hosts itself. Only for URLs, because Npgsql does not read these variables. */
 static int apply_environment(struct pawli_url *url)
 {
     bool lacks_host = url->n_endpoints == 1 && url->endpoints[0].host[0] == '\0';
@@ -302,7 +312,8 @@ static int parse_query(struct pawli_url *url, char *query)
         bool has_at = strchr(name, '@') != NULL;
         char *value = pawli_text_split(name, '=');
 
-        /* In "user:12/a?b=c@host", the parameter is the end of a password. */
+        /* An '@' here suggests a password with an unescaped '/'. In "user:12/a?b=c@host", the end
+         * of the password would be mistaken for a parameter, and could appear in logs. */
         if (has_at && !pawli_text_is_one_of(name, "user password"))
             return pawli_url_error(
                 "write '@' in a parameter as %%40, and '/' in a password as %%2F");
@@ -313,8 +324,8 @@ static int parse_query(struct pawli_url *url, char *query)
     return rc;
 }
 
-/* "host?password=a@b" and "host;Password=a@b" also have an '@' before the first '/'. The end of
- * their password must not become the host. */
+/* Returns whether the text before an '@' is really "user[:password]". In "host?password=a@b" and
+ * "host;Password=a@b" it is not, and the end of the password must not be used as the host. */
 static bool is_login(const char *text)
 {
     const char *separator = strpbrk(text, "?;");
@@ -323,8 +334,9 @@ static bool is_login(const char *text)
            (separator == NULL || strcasestr(separator, "password=") == NULL);
 }
 
-/* Unlike the general grammar, libpq allows '?', '#' and spaces in a password, '@' in the parameter
- * user, and an empty or percent-encoded host. A '+' is not a space. */
+/* Parses a URL by libpq's rules. Unlike pawl's other URLs, it may have '?', '#' and spaces in a
+ * password, '@' in the parameter `user`, and an empty or percent-encoded host. A '+' is not a
+ * space. */
 static int parse_url(struct pawli_url *url, char *rest)
 {
     char *hosts = rest, *query, *path;
@@ -355,11 +367,13 @@ static int parse_url(struct pawli_url *url, char *rest)
 
 /* ---- Npgsql's connection strings ---- */
 
-/* Tests whether an item of "name=value;name=value" has one of the @names, spaces aside. */
+/* Returns whether a string "name=value;name=value" has one of the @names. Spaces in its names are
+ * ignored. */
 static bool has_key(const char *text, const char *names)
 {
     for (const char *item = text; item != NULL; item = strchr(item + 1, ';')) {
-        size_t len = 1 + strcspn(item + 1, "=;"); /* it starts at its semicolon, if any */
+        /* Skip the first character, because every item but the first starts at its semicolon. */
+        size_t len = 1 + strcspn(item + 1, "=;");
         char name[32];
 
         if (item[len] != '=' || len >= sizeof name)
@@ -371,7 +385,8 @@ static bool has_key(const char *text, const char *names)
     return false;
 }
 
-/* A string of the usual Redis clients starts with a host. One Redis client writes
+/* Returns whether @text is a database connection string, and not one for Redis. The strings of most
+ * Redis clients start with a host instead of "name=". One Redis client writes
  * "server=host;password=...;db=0", so the name Server alone does not mean PostgreSQL. */
 static bool is_connection_string(const char *text)
 {
@@ -392,7 +407,8 @@ static bool is_for_another_database(const char *text)
     return !has_key(text, "host") && (has_mysql_port || has_key(text, OTHER_DATABASES_KEYS));
 }
 
-/* Reads a value in quotes, in which a quote is doubled. Returns the text after it, or NULL. */
+/* Removes the quotes around a value in place. A doubled quote inside it stands for one quote.
+ * Returns the text after the closing quote, or NULL if that quote is missing. */
 static char *unquote(char *value)
 {
     char quote = value[0], *to = value, *from = value + 1;
@@ -406,7 +422,7 @@ static char *unquote(char *value)
     return from;
 }
 
-/* Reads the item at *@rest, and advances past its semicolon. */
+/* Adds the "name=value" item at *@rest to the URL's parameters, and advances past its semicolon. */
 static int parse_item(struct pawli_url *url, char **rest)
 {
     char *name = *rest, *value = name + strcspn(name, "=;"), *end;
@@ -433,7 +449,8 @@ static int parse_item(struct pawli_url *url, char **rest)
     return pawli_url_add_param(url, name, is_quoted ? value : pawli_text_trim(value));
 }
 
-/* The syntax of ADO.NET's DbConnectionStringBuilder. */
+/* Parses an Npgsql connection string, which has the syntax of ADO.NET's
+ * DbConnectionStringBuilder. */
 static int parse_connection_string(struct pawli_url *url, char *rest)
 {
     int rc = 0;
@@ -448,14 +465,14 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
     return rc;
 }
 
-/* ---- Both ---- */
+/* ---- Steps for both URLs and connection strings ---- */
 
 static bool is_verifying(const char *sslmode)
 {
     return sslmode != NULL && pawli_text_is_one_of(sslmode, "verify-ca verify-full");
 }
 
-/* Returns the mode that tls=false, JDBC's ssl=true or asyncpg's ssl=MODE stands for, or NULL. */
+/* Returns the sslmode that tls=false, JDBC's ssl=true or asyncpg's ssl=MODE stands for, or NULL. */
 static const char *take_ssl(struct pawli_url *url)
 {
     const char *ssl = take_param(url, "ssl");
@@ -467,7 +484,8 @@ static const char *take_ssl(struct pawli_url *url)
     return pawli_text_is_word("false", ssl) ? "disable" : ssl;
 }
 
-/* Leaves the mode in the parameter sslmode, unless libpq's default applies. */
+/* Combines the TLS parameters and PGSSLMODE into the parameter sslmode, and rejects contradictions.
+ * Leaves sslmode unset if libpq's default applies. */
 static int complete_sslmode(struct pawli_url *url)
 {
     static const char *const modes[] = { "disable",   "allow",       "prefer", "require",
@@ -488,15 +506,16 @@ static int complete_sslmode(struct pawli_url *url)
     if (ssl != NULL && !pawli_text_is_word(ssl, mode) &&
         !(pawli_text_is_word(ssl, "require") && is_verifying(mode)))
         return pawli_url_error("ssl or tls contradicts sslmode; give only sslmode");
-    /* Anybody can get a certificate from a public authority, so the name must be verified too. */
+    /* The system's roots are safe only if the host name is verified, because anybody can get a
+     * certificate for some other name from a public authority. */
     if (wants_system_roots && strcmp(mode, "verify-full") != 0)
         return pawli_url_error("sslrootcert=system needs sslmode=verify-full");
     url->tls = strcmp(mode, "disable") != 0;
     return 0;
 }
 
-/* After a wrong separator, as in "?user=app;password=...", a password is part of another value.
- * Logs, libpq's errors and the server's errors would then show it. */
+/* Returns whether a password is inside another parameter's value, as after the wrong separator in
+ * "?user=app;password=...". Logs and error messages would then show the password. */
 static bool has_misplaced_password(const struct pawli_url *url)
 {
     for (size_t i = 0; i < url->n_params; i++) {
@@ -510,7 +529,8 @@ static bool has_misplaced_password(const struct pawli_url *url)
     return false;
 }
 
-/* As in libpq, a parameter overrides the same part of the URL. */
+/* Completes a parsed address with the environment and the defaults, and validates it. As in libpq,
+ * a parameter such as dbname overrides the same part of the URL. */
 static int complete(struct pawli_url *url)
 {
     const char *username = take_param(url, "username"), *password = take_param(url, "password");
@@ -528,7 +548,8 @@ static int complete(struct pawli_url *url)
         url->password = password;
     if (database != NULL)
         url->path = database;
-    /* Both are shown in logs. With a wrong separator, they would include the password. */
+    /* The database and the user name appear in logs. An '=' in either suggests a wrong separator,
+     * after which the value could include the password. */
     if (rc == 0 && is_npgsql(url) &&
         (strchr(url->path, '=') != NULL || (username != NULL && strchr(username, '=') != NULL)))
         return pawli_url_error("separate options with semicolons, as in " STRING_FORM);
@@ -551,7 +572,8 @@ static void format(struct pawli_url *url, char *buf, size_t size)
 static const struct pawli_dialect dialect = {
     .aliases = aliases,
     .ignored = ignored,
-    .password_is_optional = true, /* for trust, peer, certificates, PGPASSWORD and ~/.pgpass */
+    /* A login can also use trust, peer or certificate authentication, PGPASSWORD or ~/.pgpass. */
+    .password_is_optional = true,
     .negotiates_tls = true,
     .parse_url = parse_url,
     .is_connection_string = is_connection_string,
@@ -563,7 +585,7 @@ static const struct pawli_dialect dialect = {
 const struct pawli_scheme pawli_postgresql_schemes[] = {
     { .name = "postgresql", .form = URL_FORM, .port = DEFAULT_PORT, .dialect = &dialect },
     { .name = "postgres", .same_as = pawli_postgresql_schemes },
-    /* SQLAlchemy */
+    /* SQLAlchemy's URLs name the Python driver in the scheme. */
     { .name = "postgresql+psycopg", .same_as = pawli_postgresql_schemes },
     { .name = "postgresql+psycopg2", .same_as = pawli_postgresql_schemes },
     { .name = "postgresql+asyncpg", .same_as = pawli_postgresql_schemes },
@@ -572,7 +594,8 @@ const struct pawli_scheme pawli_postgresql_schemes[] = {
 
 /* ---- libpq's keywords ---- */
 
-/* Does nothing if @value is NULL. A copy that cannot be allocated is stored as NULL. */
+/* Adds a setting for libpq, unless @value is NULL. If out of memory, it stores NULL as the value,
+ * which pawli_pg_address_init() detects at its end. */
 static void add_keyword(struct pawli_pg_address *address, const char *keyword, const char *value)
 {
     if (value == NULL)
@@ -582,7 +605,8 @@ static void add_keyword(struct pawli_pg_address *address, const char *keyword, c
     address->values[address->n_keywords++] = strdup(value);
 }
 
-/* pawl's own option overrides the parameter. */
+/* Returns the client option @option if it is set, and otherwise the URL's parameter @name. The
+ * parameter is marked as used in both cases. */
 static const char *take_unless_set(struct pawli_url *url, const char *name, const char *option)
 {
     const char *value = take_param(url, name);
@@ -590,7 +614,8 @@ static const char *take_unless_set(struct pawli_url *url, const char *name, cons
     return option != NULL ? option : value;
 }
 
-/* With hostaddr, the hosts are only names, and the connections go to these addresses. */
+/* Fills in the endpoints and their names. If the parameter hostaddr is set, connections go to its
+ * IP addresses, and the host names serve only for TLS and the password file. */
 static int add_endpoints(struct pawli_pg_address *address, struct pawli_url *url,
                          const struct pawl_client_options *opts)
 {
@@ -618,15 +643,19 @@ static int add_endpoints(struct pawli_pg_address *address, struct pawli_url *url
 static const char *choose_roots(struct pawli_url *url, const struct pawl_client_options *opts)
 {
     const char *roots = take_unless_set(url, "sslrootcert", opts->ca_file);
-    /* With the system's roots, libpq would ignore the list of revoked certificates. */
+    /* If a certificate revocation list is given, do not default to the system's roots: with them,
+     * libpq would ignore the list. */
     bool has_crl = take_param(url, "sslcrl") != NULL || take_param(url, "sslcrldir") != NULL;
 
     if ((opts->flags & PAWL_TLS_INSECURE) != 0)
-        return PAWLI_PG_NO_FILE; /* libpq verifies in every mode if it finds a file */
+        /* Hide the default root file. If libpq finds one, it verifies the server in every
+         * sslmode. */
+        return PAWLI_PG_NO_FILE;
     return roots == NULL && url->requires_tls && !has_crl ? "system" : roots;
 }
 
-/* pawl's own TLS settings raise the mode to what they mean on every store. */
+/* Returns the sslmode for libpq. If pawl's own settings require TLS, they override a weaker sslmode
+ * and mean the same as on other stores: verify the server, unless PAWL_TLS_INSECURE is set. */
 static const char *choose_sslmode(struct pawli_url *url, const struct pawl_client_options *opts)
 {
     const char *mode = take_param(url, "sslmode");
@@ -650,8 +679,8 @@ static int add_certificates(struct pawli_pg_address *address, struct pawli_url *
     add_keyword(address, "sslrootcert", choose_roots(url, opts));
     add_keyword(address, "sslcert", certificate);
     add_keyword(address, "sslkey", key == NULL && is_npgsql(url) ? certificate : key);
-    /* Without a password for an encrypted key, OpenSSL prompts on the terminal. That would block
-     * the loop, so give it one that fails. */
+    /* If a key is encrypted and has no password, OpenSSL prompts on the terminal, which would block
+     * the event loop. With a dummy password it fails instead. */
     add_keyword(address, "sslpassword", key_password != NULL ? key_password : "none");
     return 0;
 }
@@ -675,13 +704,15 @@ static int add_tls(struct pawli_pg_address *address, struct pawli_url *url,
         return pawli_url_error("insecure contradicts sslmode=%s; use sslmode=require", mode);
     add_keyword(address, "sslmode", choose_sslmode(url, opts));
     add_keyword(address, "channel_binding", take_param(url, "channel_binding"));
-    /* The default is left out, because libpq knows this keyword only since version 17. */
+    /* Pass sslnegotiation only if it is not the default, because libpq before 17 rejects the
+     * keyword. */
     if (pawli_text_is_word("direct", take_param(url, "sslnegotiation")))
         add_keyword(address, "sslnegotiation", "direct");
     return add_certificates(address, url, opts);
 }
 
-/* A list of methods, such as Npgsql's "!Password, !MD5". */
+/* Converts require_auth to libpq's spelling. It is a list of allowed or forbidden authentication
+ * methods, such as Npgsql's "!Password, !MD5". */
 static int add_required_methods(struct pawli_pg_address *address, struct pawli_url *url)
 {
     static const char *const methods[] = { "password",      "md5",  "gss", "sspi",
@@ -702,8 +733,8 @@ static int add_required_methods(struct pawli_pg_address *address, struct pawli_u
     return 0;
 }
 
-/* Settings that pawl cannot honour. GSSAPI and SSPI would block the loop while they get a ticket.
- */
+/* Rejects the settings that pawl cannot honour: connecting to a standby, service files, GSSAPI and
+ * SSPI. The last two would block the event loop while they get a ticket. */
 static int refuse_unsupported(struct pawli_url *url)
 {
     static const char *const gss_modes[] = { "disable", "prefer", NULL };
@@ -726,7 +757,8 @@ static int refuse_unsupported(struct pawli_url *url)
     return 0;
 }
 
-/* libpq would report a wrong value only as a failed connection, which pawl retries. */
+/* Validates and adds the settings that only libpq uses. libpq would report a wrong value only as a
+ * failed connection, which pawl would keep retrying. */
 static int add_passed_settings(struct pawli_pg_address *address, struct pawli_url *url)
 {
     static const char *const versions[] = { "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3", NULL };
@@ -749,8 +781,9 @@ static int add_passed_settings(struct pawli_pg_address *address, struct pawli_ur
     return 0;
 }
 
-/* Npgsql does not read PGHOSTADDR. pawl overrides it for a host, but cannot do so for a socket, and
- * libpq would then connect to another server than the application. */
+/* Rejects a Unix socket while PGHOSTADDR is set. Npgsql ignores that variable, but libpq obeys it,
+ * so pawl would connect to another server than the application. pawl can override the variable only
+ * for a TCP host. */
 static int refuse_redirected_socket(const struct pawli_pg_address *address)
 {
     char *ips;
@@ -766,7 +799,8 @@ static int refuse_redirected_socket(const struct pawli_pg_address *address)
 int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *url,
                           const struct pawl_client_options *opts)
 {
-    /* Without a database, Npgsql uses the user's name, whereas libpq would first try PGDATABASE. */
+    /* If an Npgsql string names no database, use the user's name, as Npgsql does. libpq would first
+     * try PGDATABASE, and so could choose another database than the application. */
     const char *default_database = is_npgsql(url) ? opts->username : NULL;
     int rc;
 

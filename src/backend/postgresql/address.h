@@ -1,4 +1,4 @@
-/* What libpq needs to know from a PostgreSQL address (docs/urls.md, "PostgreSQL"). */
+/* Converts a PostgreSQL address into libpq's connection settings (docs/urls.md, "PostgreSQL"). */
 #ifndef PAWLI_BACKEND_POSTGRESQL_ADDRESS_H
 #define PAWLI_BACKEND_POSTGRESQL_ADDRESS_H
 
@@ -13,11 +13,13 @@
 /* A path that cannot exist. It keeps libpq from using a default file. */
 #define PAWLI_PG_NO_FILE "/dev/null/none"
 
-/* It owns its strings. */
+/* The hosts and settings with which libpq connects. The struct owns its strings. */
 struct pawli_pg_address {
-    /* Where to connect. For a Unix socket, the host is the socket's folder, and the port counts. */
+    /* Where to connect. For a Unix socket, the host is the socket's folder, and the port selects
+     * the socket file in it. */
     struct pawli_endpoint endpoints[PAWLI_URL_ENDPOINTS_MAX];
-    /* libpq's `host` for each endpoint: the name in its certificate and in the password file. */
+    /* libpq's `host` for each endpoint. libpq checks the server's certificate against this name,
+     * and looks it up in the password file. */
     const char *names[PAWLI_URL_ENDPOINTS_MAX];
     size_t n_endpoints;
     /* For PQconnectStartParams(). The caller adds host, hostaddr, port, user, password,
@@ -27,12 +29,12 @@ struct pawli_pg_address {
     size_t n_keywords;
 };
 
-/* Takes the parameters of libpq and Npgsql from @url. @opts is the result of
- * pawli_url_apply_options(). Returns 0, PAWL_EURL or PAWL_ENOMEM. Destroy @address in every case.
- */
+/* Fills @address from the libpq and Npgsql parameters in @url, and marks them as used. @opts is the
+ * result of pawli_url_apply_options(). Returns 0, PAWL_EURL or PAWL_ENOMEM. The caller must destroy
+ * @address even after an error. */
 int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *url,
                           const struct pawl_client_options *opts);
-/* Wipes and frees the strings. Also accepts a zeroed struct. */
+/* Frees the strings, and first wipes the values, which may be secret. Accepts a zeroed struct. */
 void pawli_pg_address_destroy(struct pawli_pg_address *address);
 
 #endif

@@ -1,4 +1,5 @@
-/* List, diagnose and init. They block, and send one statement at a time. */
+/* The administrative calls on PostgreSQL: list, diagnose and init. They block the caller's thread,
+ * and send one statement at a time. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -28,7 +29,9 @@
 #define SLOW_COMMIT_MS 100
 #define MANY_DEAD_ROWS 100000
 #define LARGE_TABLE_KB 51200
-#define ROW_KB 2 /* several times what a row and its index entries take */
+/* A table with more than this size per live row counts as bloated. It is several times what a row
+ * and its index entries need. */
+#define ROW_KB 2
 #define OBJECT_NAME_SIZE 72
 #define OLD_SNAPSHOT_TRANSACTIONS 100000
 
@@ -45,7 +48,7 @@ static void copy_settings(struct pawli_job *job, struct pawli_store *store)
     job->finish(job, 0, NULL);
 }
 
-/* Returns `result`. */
+/* Frees the rows of the last statement. Returns `result` unchanged. */
 static int session_close(struct session *s, int result)
 {
     PQclear(s->statement.rows);
@@ -58,7 +61,7 @@ static void queue_statement(struct pawli_job *job, struct pawli_store *store)
                       &PAWLI_CONTAINER(job, struct pawli_pg_statement, job)->link);
 }
 
-/* The rows are valid until the next statement. */
+/* Runs a statement and waits for it. Its rows stay in s->statement until the next statement. */
 static int run_statement(struct session *s, const char *sql, int n_params,
                          const char *const *params)
 {
@@ -84,7 +87,8 @@ static bool is_true(const struct session *s, const char *column)
     return strcmp(text_of(s, column), "t") == 0;
 }
 
-/* Somebody may have created the schema since the login, so its owner is checked again. */
+/* Begins an administrative call, and checks that this user may use the schema. The login has
+ * checked that already, but an untrusted user may have created the schema since then. */
 static int session_open(struct session *s, struct pawli_admin *admin)
 {
     int rc;
@@ -106,8 +110,8 @@ static bool contains(const char *text, const char *part, size_t len)
     return *text != '\0';
 }
 
-/* After diagnose.sql: finds an object that is missing, or a routine that differs from schema.sql.
- */
+/* Returns true, and the object's name, if an object of the schema is missing or a routine's body
+ * differs from schema.sql. The session's last statement must have been diagnose.sql. */
 static bool find_defect(const struct session *s, char ret_name[OBJECT_NAME_SIZE])
 {
     const char *at = pawli_pg_schema_sql;
@@ -168,7 +172,7 @@ int pawli_pg_list(struct pawli_admin *admin, struct pawli_scan *scan)
 
 /* ---- Init ---- */
 
-/* Returns `error`. */
+/* Adds advice on fixing the schema to the session's error detail. Returns `error` unchanged. */
 static int explain_schema_error(struct session *s, int error)
 {
     char cause[sizeof s->admin->detail];
@@ -188,7 +192,8 @@ static int install_schema(struct session *s)
         return rc;
     is_complete = !find_defect(s, name);
     rc = run_statement(s, pawli_pg_schema_sql, 0, NULL);
-    /* A user who does not own the schema may still raise the tokens or end a recovery period. */
+    /* If the schema is complete, ignore that this user may not run the script. A user who does not
+     * own the schema may still use `pawl init` to raise the tokens or end a recovery period. */
     if (rc == 0 || (rc == PAWL_ENOPERM && is_complete))
         return 0;
     return explain_schema_error(s, rc);
@@ -235,7 +240,8 @@ int pawli_pg_init(struct pawli_admin *admin, uint64_t token_offset, unsigned fla
 
 /* ---- Diagnose ---- */
 
-/* Returns whether the schema is complete. */
+/* Reports on the schema and on publications that would replicate it. Returns whether the schema is
+ * complete. */
 static bool check_schema(const struct session *s, struct pawli_report *report)
 {
     const char *publication = text_of(s, "publication");
@@ -269,7 +275,9 @@ static bool check_schema(const struct session *s, struct pawli_report *report)
     return is_complete;
 }
 
-/* Returns whether the server can grant locks. Raises the recovery period to that of the server. */
+/* Reports on the table pawl.state and the token counter. Returns whether the server can grant
+ * locks. Raises s->recovery_period_ms, unless it is 0, to the longest period that any client has
+ * used on the server. */
 static bool check_state(struct session *s, struct pawli_report *report)
 {
     const char *params[] = { PAWLI_DECIMAL(s->recovery_period_ms) };
@@ -371,8 +379,8 @@ static void check_commit(struct session *s, struct pawli_report *report)
                          PAWLI_DECIMAL(recovery_left_s(s)));
 }
 
-/* A connection exists only to a primary of a supported version, on which the user may run the
- * routines. Anything else is reported as its error. */
+/* Runs the checks of `pawl doctor`. A standby, an unsupported version and a lack of permissions
+ * need no check here: the connection fails in those cases, and this function returns its error. */
 int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct session s, other;
@@ -398,7 +406,8 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
             N_("give pawl a direct address or a pool of its own; if it has one, ignore this warning"),
             N_("the connection goes through a pooler: locking inside transactions deadlocks a pool that pawl shares with them"));
 
-    /* A second session runs the other queries, so that the first keeps its rows. */
+    /* Use a second struct session for the next queries, so that `s` keeps the rows of
+     * diagnose.sql. */
     other = (struct session){ .admin = admin, .recovery_period_ms = s.recovery_period_ms };
     can_grant = check_schema(&s, report) && s.has_table && check_state(&other, report);
     s.recovery_period_ms = other.recovery_period_ms;

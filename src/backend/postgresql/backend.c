@@ -1,9 +1,10 @@
-/* The PostgreSQL backend: the ordered recipe on the table of sql/schema.sql, which states the rules
- * that make it safe.
+/* The PostgreSQL backend. It runs the ordered recipe on the table of sql/schema.sql, which also
+ * states the rules that make this safe.
  *
- * Requests are sent in batches, one at a time. A batch is one transaction, so all its requests
- * share one flush of the WAL. The server deletes nothing by itself, and has no watches. Instead it
- * notifies the clients that a release lets in, and waiters list the queue when an entry is due. */
+ * Requests are sent in batches, one batch at a time. A batch is one transaction, so all its
+ * requests share one flush of the WAL. The server has no watches and does not delete expired rows
+ * by itself. Instead, a release notifies the clients that get the lock, and waiters list the queue
+ * again when an entry is due to expire. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -36,7 +37,8 @@
 #include "util/random.h"
 #include "util/timers.h"
 
-/* Each name takes an advisory lock, and max_locks_per_transaction is 64 by default. */
+/* The most requests in one batch. Each lock name takes an advisory lock, and PostgreSQL's
+ * max_locks_per_transaction is 64 by default. */
 #define BATCH_MAX 64
 #define DEFAULT_RECOVERY_PERIOD_MS 30000
 #define BACKOFF_MIN_MS 20
@@ -58,7 +60,8 @@ static struct pawli_ordered_request *pop_request(struct pawli_list *list)
     return PAWLI_LIST_POP(list, struct pawli_ordered_request, link);
 }
 
-/* A callback may submit a retry. That request is not failed, or this would never end. */
+/* Fails the requests that are in `list` at the time of the call. A callback may add a retry to the
+ * same list. That retry is left alone, or the loop would never end. */
 static void fail_requests(struct pawli_list *list, int error, const char *detail)
 {
     struct pawli_ordered_request *request;
@@ -87,7 +90,7 @@ static bool has_requests(const struct pawli_pg_store *store)
     return !pawli_list_empty(&store->queued) || !pawli_list_empty(&store->renewals);
 }
 
-/* Makes the running requests the next to be sent. */
+/* Moves the requests of the current batch back to the front of the unsent requests. */
 static void requeue_running(struct pawli_pg_store *store)
 {
     pawli_list_splice(&store->running, &store->queued);
@@ -138,9 +141,10 @@ static void remember_queue(struct pawli_pg_store *store, const struct pawli_name
 
 /* ---- Replies ---- */
 
-/* Returns how soon the queue can move without a notification. That happens when an entry expires,
- * when the transaction that keeps an ended entry queued is over, and at any time behind a pooler.
- * Polling slows down with the distance from the front, and with the time since the queue moved. */
+/* Returns how long a waiter may wait before it lists the queue again. The queue moves without a
+ * notification in three cases: when an entry expires, when a transaction that has kept an ended
+ * entry in place is over, and always behind a pooler. The last two cases need polling, which slows
+ * down with the distance from the front and with the time since the queue last moved. */
 static int64_t list_again_ns(struct pawli_pg_store *store,
                              const struct pawli_ordered_request *request)
 {
@@ -155,7 +159,8 @@ static int64_t list_again_ns(struct pawli_pg_store *store,
             polls = true;
         else
             due_ms = MIN(due_ms, entries[i].remaining_ms);
-        /* Version 0 stands for any number of entries that the list omits. */
+        /* In a long queue, the server replaces the entries that it omits by one placeholder with
+         * version 0. A waiter behind that placeholder is far from the front. */
         is_far |= entries[i].version == 0 && entries[i].created < request->entry.created;
         n_waiters_ahead += i >= n_holders && entries[i].created < request->entry.created;
     }
@@ -165,7 +170,8 @@ static int64_t list_again_ns(struct pawli_pg_store *store,
     return MIN(due_ms * PAWLI_NS_PER_MS, polls ? poll_ns : PAWLI_NEVER);
 }
 
-/* Stores the owner's entry in the request. Returns false if the reply lacks a part of it. */
+/* Copies the caller's own entry from the reply into request->entry. Returns false if the reply is
+ * invalid, because it lacks the entry after a write or lacks the entry's value. */
 static bool take_own_entry(struct pawli_ordered_request *request,
                            const struct pawli_pg_reply *reply)
 {
@@ -185,8 +191,9 @@ static bool take_own_entry(struct pawli_ordered_request *request,
     return request->op == PAWLI_ORDERED_READ;
 }
 
-/* Returns the result of the request. The server notifies only the other clients of a change, so
- * this reports it to this client's waiters. */
+/* Copies a reply into its request, and returns the request's result. Also reports grants and
+ * changes of the queue to this client's own waiters, because the server sends NOTIFY only to other
+ * clients. */
 static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_request *request,
                        const struct pawli_pg_reply *reply)
 {
@@ -197,8 +204,9 @@ static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_reques
         return request->op == PAWLI_ORDERED_UPDATE || request->op == PAWLI_ORDERED_REMOVE
                    ? PAWLI_ENTRY_CHANGED
                    : PAWL_EPARTIAL;
-    /* While a crowd keeps the name's advisory lock busy, only a peek succeeds. It shows that the
-     * server replies, so the waiters need no reads of their own for that. */
+    /* While many clients compete for a name's advisory lock, a query for the holders still
+     * succeeds, because it does not take that lock. Record its reply, so that waiters need not send
+     * reads of their own to check that the server is alive. */
     if (request->only_holders)
         store->ordered.replied_ns = pawli_boot_ns();
     remember_queue(store, name, reply->min_token);
@@ -207,7 +215,8 @@ static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_reques
     if (reply->status == PAWLI_PG_ENDED || reply->status == PAWLI_PG_REORDERED)
         pawli_ordered_queue_changed(&store->ordered, name->text, name->len);
 
-    /* Nobody reports who follows an entry that has expired, so the waiters need a list. */
+    /* If a READ finds that the entry has expired, no notification says who gets the lock next. This
+     * flag makes the client's waiters list the queue. */
     request->still_queued = request->op == PAWLI_ORDERED_READ;
     if (request->op != PAWLI_ORDERED_LIST && request->op != PAWLI_ORDERED_REMOVE &&
         !take_own_entry(request, reply))
@@ -237,8 +246,9 @@ static void refuse_after_promotion(const struct pawli_pg_store *store,
     request->done(request, PAWL_ENOTREADY, detail);
 }
 
-/* One request that gets through does not show that the crowd has gone, so the delay starts from its
- * minimum only after a quiet time. */
+/* Sets the timer for repeating the requests that the server refused as busy. The delay grows each
+ * time, and is reset only after BACKOFF_MAX_MS without a backoff: one successful request does not
+ * show that the contention is over. */
 static void start_backoff(struct pawli_pg_store *store)
 {
     int64_t now_ns = pawli_boot_ns();
@@ -250,8 +260,9 @@ static void start_backoff(struct pawli_pg_store *store)
                          store->ordered.backoff_end_ns);
 }
 
-/* The server has not run the request, because other clients kept its name busy. If all of them sent
- * their requests again at once, a server that is short of CPU would do nothing but refuse them. */
+/* Schedules a retry of a request that the server did not run, normally because other sessions had
+ * its name's advisory lock. If all clients retried at once, a server that is short of CPU would do
+ * nothing but refuse them. The request fails after the connect and command timeouts. */
 static void defer_request(struct pawli_pg_store *store, struct pawli_ordered_request *request)
 {
     const struct pawli_store_env *env = store->ordered.env;
@@ -268,8 +279,8 @@ static void defer_request(struct pawli_pg_store *store, struct pawli_ordered_req
         pawli_list_append(&store->deferred, &request->link);
         if (!pawli_timer_is_set(&store->retry_timer))
             start_backoff(store);
-        /* A crowd's long delay must apply neither to a holder, nor to another name that was only
-         * busy for a moment. */
+        /* The long backoff is meant for the waiters of a heavily contended name. Retry soon if the
+         * request is a holder's, or is for another name that was busy only for a moment. */
         if (request->holds_lock || request->name->hash != store->crowded_hash)
             pawli_loop_timer_set(env->loop, &store->retry_timer,
                                  MIN(store->retry_timer.at_ns, pawli_after_ns(BACKOFF_MIN_MS)));
@@ -285,19 +296,21 @@ static bool is_deferred(struct pawli_pg_store *store, const struct pawli_name *n
     return false;
 }
 
-/* The queue waits for its holders, so their requests do not back off. But readers can be a crowd
- * themselves, so only an exclusive holder also repeats a refused request at once. */
+/* Returns whether a request skips the backoff of its busy name. A holder's request does, because
+ * the whole queue waits for it. But a shared lock or semaphore can have very many holders, so once
+ * the server has refused the request, only an exclusive holder repeats it at once. */
 static bool is_urgent(const struct pawli_ordered_request *request)
 {
     return request->holds_lock &&
            (request->entry.mode == PAWL_MODE_EXCLUSIVE || request->give_up_ns == 0);
 }
 
-/* The requests for a busy name keep their order, and go behind those for other names. They are sent
- * together when the backoff ends, or when one of them is urgent.
+/* Manages the requests that are backing off because their name is busy. New requests for such a
+ * name join them, which keeps their order. When the backoff ends or one of them is urgent, they are
+ * all queued behind the requests for other names.
  *
- * A waiter can time out before its entry was created. If that request were still repeated, an
- * overloaded server would spend its time on adding and removing entries that nobody waits for. */
+ * A CREATE whose waiter has given up is dropped. An overloaded server would otherwise spend its
+ * time on adding and removing entries that nobody waits for. */
 static void update_deferred(struct pawli_pg_store *store)
 {
     bool is_due = !pawli_timer_is_set(&store->retry_timer);
@@ -320,7 +333,8 @@ static void update_deferred(struct pawli_pg_store *store)
         pawli_list_splice(&store->queued, &store->deferred);
 }
 
-/* The timer only wakes the loop, which calls flush(). */
+/* The timer only has to wake the event loop. The loop then calls flush(), which sends the
+ * retries. */
 static void on_retry_timer(struct pawli_timer *timer)
 {
     (void)timer;
@@ -377,8 +391,9 @@ static void finish_batch(struct pawli_pg_store *store, const PGresult *rows)
         return;
     }
     apply_header(store, &header);
-    /* The server found the batch past its deadline, although the reply came in time. So the clocks
-     * had drifted apart. The offset is correct now: send the same requests again. */
+    /* A reply with only a header means that the server ran nothing, because the batch was past its
+     * deadline. Since the reply came in time, the estimate of the server's clock was wrong. The
+     * header has corrected it, so send the same requests again. */
     if (lines == NULL)
         requeue_running(store);
     while ((request = pop_request(&store->running)) != NULL)
@@ -393,7 +408,8 @@ static void continue_with(struct pawli_pg_store *store, enum pawli_pg_query step
     requeue_running(store);
 }
 
-/* Without the table there are no locks, so only an acquire needs the server. */
+/* Completes all requests except CREATE locally when the table pawl.entry is missing. No lock can
+ * exist then, so only an acquire is a reason to install the schema. */
 static void finish_without_table(struct pawli_pg_store *store)
 {
     FOR_EACH_SAFE (struct pawli_ordered_request, request, &store->running, link) {
@@ -407,7 +423,8 @@ static void finish_without_table(struct pawli_pg_store *store)
     }
 }
 
-/* Only the requests of holders and waiters lead to a repair. */
+/* Fails the requests that inspect or revoke a lock when the schema is damaged. Only the requests of
+ * holders and waiters may trigger an automatic repair. */
 static void refuse_inspections(struct pawli_pg_store *store)
 {
     FOR_EACH_SAFE (struct pawli_ordered_request, request, &store->running, link) {
@@ -437,7 +454,8 @@ static void on_table_checked(struct pawli_pg_store *store, const PGresult *rows)
         continue_with(store, PAWLI_PG_FIND_PUBLICATION);
 }
 
-/* A subscriber stops replicating when it gets a change of a table that it does not have. */
+/* Installs the schema, unless a publication FOR ALL TABLES would replicate its new tables. A
+ * logical replication subscriber stops when it gets a change for a table that it does not have. */
 static void on_publication_checked(struct pawli_pg_store *store, const PGresult *rows)
 {
     if (pawli_pg_column(rows, "publication")[0] == '\0' ||
@@ -545,7 +563,8 @@ static void on_state(struct pawli_pg_connection *c, int result, const char *deta
             store->ordered.env->log(store->ordered.env->arg, PAWL_LOG_WARN, POOLER_NOTICE);
         store->ordered.no_reply_detail = c->has_pooler ? PAWLI_PG_POOLER_TIMEOUT : NULL;
         store->next_step = c->has_table ? PAWLI_PG_BATCH : PAWLI_PG_FIND_TABLE;
-        /* The first batch shows whether held locks may have been lost, as in a promotion. */
+        /* After a reconnect, send a batch even if it is empty. Its reply shows whether held locks
+         * may have been lost, as in a failover. */
         store->must_send = c->has_table && store->server.epoch != 0;
     } else {
         fail_unsent(store, result, detail);
@@ -567,7 +586,8 @@ static const struct pawli_pg_events events = {
 
 /* ---- Sending ---- */
 
-/* Moves the next requests to `running`. Neither renewals nor the others can crowd the rest out. */
+/* Moves the requests for the next batch to `running`. It alternates between renewals and other
+ * requests, so that neither kind can starve the other. */
 static void take_requests(struct pawli_pg_store *store)
 {
     for (int n = 0; n < BATCH_MAX && has_requests(store); n++) {
@@ -579,7 +599,7 @@ static void take_requests(struct pawli_pg_store *store)
     }
 }
 
-/* Returns false if out of memory. */
+/* Writes the running requests to store->text as an SQL array. Returns false if out of memory. */
 static bool format_batch(struct pawli_pg_store *store)
 {
     int64_t now_ns = pawli_boot_ns();
@@ -613,7 +633,8 @@ static void send_batch(struct pawli_pg_store *store)
         PAWLI_DECIMAL(timeout_ns / PAWLI_NS_PER_US + c->clock_offset_us),
         PAWLI_DECIMAL(store->server.epoch),
         PAWLI_DECIMAL(store->ordered.base.max_lease_ms),
-        /* Behind a pooler, LISTEN would stay with a server process that serves other clients. */
+        /* Ask for no notifications behind a pooler. The LISTEN would stay with a server process
+         * that goes on to serve other clients. */
         c->has_pooler ? NULL : c->channel,
     };
 
@@ -636,7 +657,8 @@ static void send_next_step(struct pawli_pg_store *store)
         fail_requests(&store->running, PAWL_ENOMEM, NULL);
 }
 
-/* The server starts to listen for a client when that may have to wait. */
+/* Requests an UNLISTEN after the client has had no waiters for a while, because every NOTIFY in the
+ * database wakes every listener. The server runs LISTEN again when the client next has to wait. */
 static void on_unlisten_timer(struct pawli_timer *timer)
 {
     PAWLI_CONTAINER(timer, struct pawli_pg_store, unlisten_timer)->must_unlisten = true;

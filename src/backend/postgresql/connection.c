@@ -1,5 +1,8 @@
-/* libpq resolves names with blocking calls, and its non-blocking interface has no timeout. So the
- * dialer resolves each host and divides the time, and libpq gets one numeric address at a time. */
+/* Connects to the PostgreSQL primary and runs queries on it (see connection.h).
+ *
+ * libpq resolves host names with blocking calls, and its non-blocking interface has no timeout.
+ * pawl's dialer therefore resolves each host and divides the connect timeout among the hosts, and
+ * libpq gets one numeric address at a time. */
 #include "backend/postgresql/connection.h"
 
 #include <stdbool.h>
@@ -79,7 +82,8 @@ static void disconnect(struct pawli_pg_connection *c, int error, const char *rea
     enum pawli_pg_state state = c->state;
     char detail[256];
 
-    /* The last primary is still there, although it may be full or starting. */
+    /* The last accepted primary has replied, so it still exists, even if it is full or starting.
+     * Cancel the countdown after which an older primary would be accepted. */
     if (c->has_replied && c->hosts.current == c->primary.host && error != PAWL_ENOTPRIMARY)
         c->primary.fallback_ns = 0;
     close_socket(c);
@@ -97,19 +101,22 @@ static void disconnect(struct pawli_pg_connection *c, int error, const char *rea
     }
     (void)snprintf(detail, sizeof detail, "PostgreSQL %.60s port %u: %.160s",
                    pawli_dialer_host(dialer), (unsigned)dialer->endpoint.port, reason);
-    /* Another host may accept writes too, while the other clients stay on this one. */
+    /* Try the same host first. Another host may also accept writes, and moving there while the
+     * other clients stay here would allow two holders of one lock. */
     pawli_hosts_lost(&c->hosts, detail, false);
     if (state == PAWLI_PG_BUSY)
         c->events->reply(c, error, NULL, detail);
 }
 
-/* libpq has reported an error. A query that was sent may have been executed. */
+/* Disconnects after libpq has reported an error. A running query gets PAWL_EINDETERMINATE, because
+ * the server may have executed it. */
 static void connection_failed(struct pawli_pg_connection *c)
 {
     char reason[PAWLI_PG_REASON_SIZE];
     int error = pawli_pg_connection_error(c->conn, reason);
 
-    /* A proxy without a server closes the connection, which is no reply. */
+    /* Only an error message from the server shows that it was reached. A proxy whose server is down
+     * just closes the connection. */
     c->has_replied = pawli_pg_is_server_error(c->conn);
     pawli_hosts_current(&c->hosts)->was_reached |= c->has_replied;
     if (error == PAWL_EAUTH)
@@ -135,8 +142,9 @@ static void flush_output(struct pawli_pg_connection *c)
         watch_socket(c, rc > 0 ? PAWLI_IN | PAWLI_OUT : PAWLI_IN);
 }
 
-/* Without parameters, `sql` may have several statements. No statement is prepared by name, because
- * a pooler gives each transaction to any server process. */
+/* Sends a query and starts its timeout. Without parameters, `sql` may have several statements.
+ * Named prepared statements are not used, because a pooler may give each transaction to a different
+ * server process. */
 static void send_query(struct pawli_pg_connection *c, enum pawli_pg_state state, int64_t timeout_ms,
                        const char *sql, int n_params, const char *const *params)
 {
@@ -187,12 +195,15 @@ static void send_cleanup(struct pawli_pg_connection *c)
                pawli_pg_processes_sql, 1, params);
 }
 
-/* If the server has refused the query, the columns are empty. */
+/* Handles the result of processes.sql, and disconnects if too many of this client's earlier server
+ * processes still hang. If the server has refused that query, the columns are empty and the login
+ * continues. */
 static void on_cleaned(struct pawli_pg_connection *c, const PGresult *rows)
 {
     const char *own = pawli_pg_column(rows, "own"), *alive = pawli_pg_column(rows, "alive");
 
-    /* A pooler's process also serves other clients, and must never be terminated. */
+    /* Remember the server process, to terminate it if it stalls. Behind a pooler the two pids
+     * differ. The process then also serves other clients, and must never be terminated. */
     if (strtol(own, NULL, 10) == PQbackendPID(c->conn))
         (void)snprintf(c->process, sizeof c->process, "%s", own);
     if (PQntuples(rows) > 0 &&
@@ -210,7 +221,9 @@ static void become_usable(struct pawli_pg_connection *c)
     c->events->state(c, 0, "");
 }
 
-/* A younger commit may only be waiting for a slow standby, and its client still expects it. */
+/* Cancels pawl's writes that have been stuck on the server for 90 % of the command timeout (see
+ * cancel.sql). A more recent commit may only be waiting for a slow standby, and its client still
+ * expects the reply. */
 static void cancel_stuck_writes(struct pawli_pg_connection *c)
 {
     char age[32];
@@ -251,7 +264,8 @@ static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
     char reason[256];
 
     c->has_table = strcmp(pawli_pg_column(rows, "has_table"), "t") == 0;
-    /* A pooler invents the process id that it reports at the login. */
+    /* A pooler reports an invented process id at the login, which differs from the server's real
+     * one. */
     c->has_pooler = number_in(rows, "pid") != PQbackendPID(c->conn);
     c->lacks_tls = c->prefers_tls && !PQsslInUse(c->conn);
     c->lacks_authentication = !PQconnectionUsedPassword(c->conn) && PQhost(c->conn)[0] != '/' &&
@@ -267,9 +281,10 @@ static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
         cancel_stuck_writes(c);
 }
 
-/* An old primary that starts again after a failover does not know the new primary's locks. But an
- * operator may also have gone back to it, or to a backup. So it is refused until the newer primary
- * has been away for as long as its leases last. */
+/* Returns false if the server is an old primary: its timeline is older than one that this client
+ * has used. Such a server does not know the new primary's locks, and could grant them again. But an
+ * operator may have gone back to it, or to a backup, on purpose. It is therefore accepted once the
+ * newer primary has been unreachable for as long as a lease can last. */
 static bool accept_timeline(struct pawli_pg_connection *c, const PGresult *rows)
 {
     const char *system = pawli_pg_column(rows, "system_identifier");
@@ -289,7 +304,8 @@ static bool accept_timeline(struct pawli_pg_connection *c, const PGresult *rows)
     return true;
 }
 
-/* Takes ownership of the rows of connect.sql. A standby has no current timeline. */
+/* Sends timeline.sql, which works only on a primary. Takes ownership of `check`, the result of
+ * connect.sql, and keeps it until the reply. */
 static void request_timeline(struct pawli_pg_connection *c, PGresult *check)
 {
     c->check = check;
@@ -317,9 +333,10 @@ static bool is_error(const PGresult *rows)
     return PQresultStatus(rows) != PGRES_TUPLES_OK && PQresultStatus(rows) != PGRES_COMMAND_OK;
 }
 
-/* If the wait for a synchronous standby is canceled, the server keeps the commit, sends a warning
- * and reports success. A failover could lose that commit, so it must not grant a lock. The name of
- * the server's function is the only part of the warning that is not translated. */
+/* Detects a commit that no synchronous standby has confirmed. If the wait for the standby is
+ * canceled, the server keeps the commit, sends a warning and reports success. A failover could lose
+ * that commit, so it must not grant a lock. The warning is recognized by its source function,
+ * because its text may be translated. */
 static void on_notice(void *arg, const PGresult *notice)
 {
     struct pawli_pg_connection *c = arg;
@@ -329,7 +346,7 @@ static void on_notice(void *arg, const PGresult *notice)
         c->is_unconfirmed = true;
 }
 
-/* Takes ownership of rows. */
+/* Reports the result of a query from pawli_pg_connection_send(). Takes ownership of `rows`. */
 static void finish_caller_query(struct pawli_pg_connection *c, int error, PGresult *rows,
                                 const char *reason)
 {
@@ -341,14 +358,15 @@ static void finish_caller_query(struct pawli_pg_connection *c, int error, PGresu
         PQclear(rows);
         rows = NULL;
     }
-    /* The server has been demoted. */
+    /* The server is no longer the primary. Disconnect, to search for the new primary. */
     if (error == PAWL_ENOTPRIMARY) {
         disconnect(c, error, reason);
         return;
     }
     c->state = PAWLI_PG_IDLE;
     pawli_backoff_reset(&c->hosts.backoff);
-    if (error == 0) /* the server works, so these connections are probably dead */
+    /* The server works, so stalled connections without a known server process are probably dead. */
+    if (error == 0)
         pawli_pg_stalled_close_unknown(&c->stalled);
     c->events->reply(c, error, rows, error < 0 ? reason : NULL);
 }
@@ -382,7 +400,8 @@ static void finish_query(struct pawli_pg_connection *c)
     PQclear(rows);
 }
 
-/* Returns true once the server is ready for the next query, and so has committed this one. */
+/* Reads the available results into c->rows. Returns true once the server is ready for the next
+ * query. Only then is it certain that a successful query has committed. */
 static bool collect_results(struct pawli_pg_connection *c)
 {
     while (!PQisBusy(c->conn)) {
@@ -398,12 +417,15 @@ static bool collect_results(struct pawli_pg_connection *c)
         }
         if (PQstatus(c->conn) == CONNECTION_BAD || PQresultStatus(c->rows) == PGRES_COPY_IN ||
             PQresultStatus(c->rows) == PGRES_COPY_OUT || PQresultStatus(c->rows) == PGRES_COPY_BOTH)
-            return false; /* libpq would return the same result for ever */
+            /* On a broken connection or during COPY, libpq would return the same result for
+             * ever. */
+            return false;
     }
     return false;
 }
 
-/* Returns false if the running query is still waiting for its reply. */
+/* Reads from the socket, and delivers notifications and results. Returns true if the running query
+ * has ended or the connection has failed. */
 static bool receive(struct pawli_pg_connection *c)
 {
     bool has_read = pawli_pg_read_input(c->conn);
@@ -433,7 +455,8 @@ static void continue_login(struct pawli_pg_connection *c)
         disconnect(c, PAWL_ETLS, NO_OPENSSL);
         return;
     }
-    pawli_loop_unwatch(&c->watch); /* libpq opens another socket to try again without TLS */
+    /* PQconnectPoll() may replace the socket, for example to try again without TLS. */
+    pawli_loop_unwatch(&c->watch);
     status = PQconnectPoll(c->conn);
     pawli_openssl_leave();
 
@@ -445,28 +468,32 @@ static void continue_login(struct pawli_pg_connection *c)
         connection_failed(c);
 }
 
-/* Returns NULL if out of memory. */
+/* Starts a non-blocking libpq connection to the current host. Returns NULL if out of memory. */
 static PGconn *start_libpq(struct pawli_pg_connection *c)
 {
     const struct pawli_dialer *dialer = current_dialer(c);
     const struct pawli_credentials *credentials = c->env->credentials;
     char ip[64] = "";
-    /* libpq skips a value that is NULL or empty. A later keyword overrides an earlier one. */
+    /* pawl's own settings. libpq skips a value that is NULL or empty. The user's settings are
+     * appended after these, and a later keyword overrides an earlier one. */
     const char *const own[][2] = {
-        { "host", c->address.names[c->hosts.current] }, /* for TLS and the password file */
+        /* libpq connects to hostaddr, and uses the host name only for TLS and the password file. */
+        { "host", c->address.names[c->hosts.current] },
         { "hostaddr", ip },
         { "port", PAWLI_DECIMAL(dialer->endpoint.port) },
         { "user",
           credentials->username != NULL ? credentials->username : c->env->options->username },
         { "password", credentials->password },
-        { "target_session_attrs", "any" }, /* connect.sql checks that, also behind a pooler */
+        /* connect.sql checks that the server is a primary, which also works behind a pooler. */
+        { "target_session_attrs", "any" },
         { "client_encoding", "UTF8" },
         { "fallback_application_name", "pawl" },
         { "keepalives_idle", PAWLI_DECIMAL(PAWLI_KEEPALIVE_IDLE_S) },
         { "keepalives_interval", PAWLI_DECIMAL(PAWLI_KEEPALIVE_INTERVAL_S) },
         { "keepalives_count", PAWLI_DECIMAL(PAWLI_KEEPALIVE_PROBES) },
-        /* libpq gives up TLS if it may not look for its default client certificate. That is usual
-         * after a supervisor has changed the user, but not HOME. */
+        /* libpq gives up TLS if it is denied access to its default client certificate in HOME. That
+         * is common after a supervisor has changed the user but not HOME. In that case, name a file
+         * that does not exist. */
         { "sslcert", pawli_home_denies(".postgresql/postgresql.crt") ? PAWLI_PG_NO_FILE : NULL },
     };
     const char *keywords[OWN_KEYWORDS_MAX + PAWLI_PG_KEYWORDS_MAX] = { NULL };
@@ -501,7 +528,8 @@ static void start_login(struct pawli_pg_connection *c)
     }
     c->state = PAWLI_PG_LOGGING_IN;
     (void)PQsetErrorVerbosity(c->conn, PQERRORS_VERBOSE);
-    (void)PQsetNoticeReceiver(c->conn, on_notice, c); /* the default prints to stderr */
+    /* libpq's default receiver would print the server's notices to stderr. */
+    (void)PQsetNoticeReceiver(c->conn, on_notice, c);
     pawli_dialer_progress(current_dialer(c), "still connecting", "");
     pawli_loop_timer_set(c->env->loop, &c->timer, current_dialer(c)->step_deadline_ns);
     if (PQstatus(c->conn) == CONNECTION_BAD)
@@ -514,7 +542,8 @@ static void start_login(struct pawli_pg_connection *c)
 
 static bool resume(void *arg, const struct pawli_pg_stalled *stalled);
 
-/* Keeps the socket open if a server process owes a reply on it. */
+/* Moves the connection to the list of stalled connections if a server process still owes a reply on
+ * it. The socket then stays open; stalled.h explains why. */
 static void keep_as_stalled(struct pawli_pg_connection *c)
 {
     struct pawli_pg_stalled stalled = { .conn = c->conn,
@@ -533,13 +562,15 @@ static void keep_as_stalled(struct pawli_pg_connection *c)
     pawli_pg_stalled_add(&c->stalled, c->env->loop, &stalled);
 }
 
-/* A connection that replies before its replacement is ready is checked like a new one. */
+/* Called when a stalled connection finally replies. If its replacement is not ready yet, puts the
+ * stalled connection back into use, checks it like a new one, and returns true. */
 static bool resume(void *arg, const struct pawli_pg_stalled *stalled)
 {
     struct pawli_pg_connection *c = arg;
     bool has_logged_in = c->state > PAWLI_PG_LOGGING_IN;
 
-    /* A replacement on the same host has its slot, and is terminating the stalled process. */
+    /* Keep the replacement if it is ready, or if it has logged in to the same host. In the second
+     * case it already has a connection slot, and is terminating the stalled server process. */
     if (c->state >= PAWLI_PG_IDLE || c->state == PAWLI_PG_DORMANT || c->was_resumed ||
         (has_logged_in && c->hosts.current == stalled->host))
         return false;
@@ -580,8 +611,9 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
     struct pawli_pg_connection *c = PAWLI_CONTAINER(watch, struct pawli_pg_connection, watch);
 
     (void)what;
-    /* A silent host gets only its share of the connect timeout. One that replies may only be slow,
-     * and a login takes up to six round trips, so each gets a reply timeout. */
+    /* A silent host gets only its share of the connect timeout. A host that has replied may only be
+     * slow, and a login takes up to six round trips, so each round trip then gets its own
+     * timeout. */
     c->has_replied |= watch->what == PAWLI_IN;
     if (c->state == PAWLI_PG_LOGGING_IN && (c->has_replied || current_dialer(c)->is_slow)) {
         pawli_loop_timer_set(c->env->loop, &c->timer,
@@ -599,7 +631,8 @@ static const char *timeout_reason(const struct pawli_pg_connection *c)
 {
     if (c->has_pooler && c->state != PAWLI_PG_LOGGING_IN)
         return PAWLI_PG_POOLER_TIMEOUT;
-    /* A pooler completes a login by itself, so a new client cannot have detected it yet. */
+    /* The first queries after a login may hang in a pooler that has no free server connection. The
+     * client cannot have detected the pooler yet, so the message mentions that possibility. */
     if (c->state == PAWLI_PG_CLEANING || c->state == PAWLI_PG_CHECKING)
         return PAWLI_NO_REPLY POOLER_ADVICE;
     return PAWLI_NO_REPLY;
@@ -619,7 +652,8 @@ static void on_timer(struct pawli_timer *timer)
     disconnect(c, PAWL_EINDETERMINATE, timeout_reason(c));
 }
 
-/* An older libpq would refuse a newer keyword at every login. */
+/* Fails if the installed libpq is too old for one of the address's settings. Without this check,
+ * the client would open successfully and then fail at every login. */
 static int check_keywords(const struct pawli_pg_address *address)
 {
     PQconninfoOption *known = PQconninfoParse("", NULL);
@@ -659,7 +693,7 @@ int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *ur
     c->prefers_tls = url->tls && !pawli_url_is_local(url);
     if (pawli_random_id(stpcpy(c->channel, "pawl_")) < 0)
         return pawli_fail(PAWL_ESYSTEM, "no random numbers are available");
-    pawli_openssl_init(); /* libpq also needs it for passwords */
+    pawli_openssl_init(); /* even without TLS, libpq needs OpenSSL to hash passwords */
     c->hosts = (struct pawli_hosts){
         .dialed = on_dialed, .failed = on_all_failed, .log = env->log, .log_arg = env->arg
     };

@@ -1,7 +1,7 @@
-/* A client's one connection to the primary, through libpq's non-blocking interface.
+/* A client's single connection to the PostgreSQL primary, through libpq's non-blocking interface.
  *
- * It tries the hosts in turn and reconnects by itself while it is needed. It runs one query at a
- * time. Everything runs on the event loop. */
+ * The connection tries one host after another, and reconnects by itself while it is needed. It runs
+ * one query at a time. Everything runs on the event loop. */
 #ifndef PAWLI_BACKEND_POSTGRESQL_CONNECTION_H
 #define PAWLI_BACKEND_POSTGRESQL_CONNECTION_H
 
@@ -27,42 +27,50 @@
 struct pawli_pg_connection;
 
 struct pawli_pg_events {
-    /* The connection is usable (0), or every host has failed. `detail` stays valid. */
+    /* Called when the connection becomes usable (result 0), or when every host has failed. `detail`
+     * stays valid after the callback. */
     void (*state)(struct pawli_pg_connection *c, int result, const char *detail);
-    /* Ends a query. With result 0 it is committed, and the callback frees `rows`. */
+    /* Called when a query ends. With result 0 the query has committed, and the callback must free
+     * `rows`. */
     void (*reply)(struct pawli_pg_connection *c, int result, PGresult *rows, const char *detail);
-    /* The callback may modify the payload. */
+    /* Called for each NOTIFY from the server. The callback may modify the payload. */
     void (*notification)(struct pawli_pg_connection *c, char *payload);
-    /* Whether to replace a connection that the server has closed between two queries. */
+    /* Called when the server closes the idle connection. Returns whether to reconnect at once. */
     bool (*is_needed)(struct pawli_pg_connection *c);
 };
 
 enum pawli_pg_state {
-    PAWLI_PG_DOWN,       /* the dialer is resolving a host, or the next attempt is scheduled */
-    PAWLI_PG_DORMANT,    /* closed while it was not needed; a login would wake a suspended server */
+    /* Not connected: a host name is being resolved, or the next attempt is scheduled. */
+    PAWLI_PG_DOWN,
+    /* The server closed the idle connection. The client reconnects only on demand, because a login
+     * would wake a server that suspends itself when idle. */
+    PAWLI_PG_DORMANT,
     PAWLI_PG_LOGGING_IN, /* libpq connects, sets up TLS and authenticates */
-    PAWLI_PG_CLEANING,   /* runs processes.sql */
-    PAWLI_PG_CHECKING,   /* runs connect.sql */
-    PAWLI_PG_COMPARING,  /* runs timeline.sql */
-    PAWLI_PG_CANCELING,  /* runs cancel.sql */
+    PAWLI_PG_CLEANING,   /* terminates this client's stalled server processes (processes.sql) */
+    PAWLI_PG_CHECKING,   /* checks the server's version, role and permissions (connect.sql) */
+    PAWLI_PG_COMPARING,  /* checks that the server is not an old primary (timeline.sql) */
+    PAWLI_PG_CANCELING,  /* cancels pawl's writes that are stuck on the server (cancel.sql) */
     PAWLI_PG_IDLE,
-    PAWLI_PG_BUSY /* runs the owner's query */
+    PAWLI_PG_BUSY /* runs a query from pawli_pg_connection_send() */
 };
 
 struct pawli_pg_connection {
-    /* Read by the owner. */
+    /* The backend may read this group of members. */
     enum pawli_pg_state state;
-    bool has_pooler; /* then no notifications arrive */
-    bool lacks_tls;  /* to another machine, although the address allows TLS */
+    bool has_pooler; /* a pooler such as PgBouncer is in between, so no NOTIFY arrives */
+    bool lacks_tls;  /* clear text to another machine, although the address allows TLS */
     bool
-        lacks_authentication; /* no password, peer or certificate can have identified this client */
-    bool has_table;           /* pawl.entry existed at the login */
+        /* The server accepted the login without a password, a Unix socket or a client
+         * certificate. */
+        lacks_authentication;
+    bool has_table; /* the table pawl.entry existed at the time of the login */
     char channel[sizeof "pawl_" + PAWLI_ID_LEN];
 
-    /* The server's clock is at least this far ahead of the boot clock. The owner updates it. */
+    /* The server's clock is at least this far ahead of the local boot clock. It converts a local
+     * deadline to server time. The backend updates it after each batch. */
     int64_t clock_offset_us;
 
-    /* Private. */
+    /* Private to connection.c. */
     const struct pawli_store_env *env;
     const struct pawli_pg_events *events;
     struct pawli_pg_address address;
@@ -70,50 +78,56 @@ struct pawli_pg_connection {
     struct pawli_hosts hosts;
     struct pawli_list stalled;
 
-    /* The last primary that was accepted. */
+    /* The last primary that this client accepted. Used to recognize an old primary after a
+     * failover. */
     struct pawli_pg_primary {
         char system[24];
         unsigned long timeline;
         size_t host;
-        int64_t fallback_ns; /* when an older timeline becomes acceptable; 0: none was found */
-        int64_t missed_ns;   /* when a round over all hosts last failed */
+        /* If this primary is still unreachable at this time, a server with an older timeline is
+         * accepted. 0 until such a server is found. */
+        int64_t fallback_ns;
+        int64_t missed_ns; /* when all hosts had last been tried without success */
     } primary;
     int64_t fallback_ms;
 
-    bool has_replied; /* so a server process exists for conn */
-    bool was_resumed; /* conn has been stalled */
+    bool has_replied; /* the server has replied on `conn`, so it has a process for it */
+    bool was_resumed; /* `conn` had timed out, and was put back into use when it replied */
     char process[PAWLI_PG_PROCESS_SIZE];
-    PGresult *check; /* the result of connect.sql */
+    PGresult *check; /* the result of connect.sql, kept while timeline.sql runs */
     PGconn *conn;
     struct pawli_watch watch;
     struct pawli_timer timer;
     PGresult *rows;      /* the first error of the running query, or else its last result */
-    bool is_unconfirmed; /* the query has committed without its synchronous standbys */
+    bool is_unconfirmed; /* the query has committed, but no synchronous standby confirmed it */
 };
 
-/* Does no I/O. Returns 0 or an error with its detail. Close the connection in either case.
- * A primary with an older timeline than the last one is refused for `fallback_ms`. */
+/* Initializes the connection without I/O. Returns 0, or an error with its detail set. The caller
+ * must close the connection in either case. After a failover, the old primary (one with an older
+ * timeline) is refused until the new primary has been unreachable for `fallback_ms`. */
 int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *url,
                              const struct pawli_store_env *env,
                              const struct pawli_pg_events *events, int64_t fallback_ms);
 void pawli_pg_connection_start(struct pawli_pg_connection *c);
-/* The state must be PAWLI_PG_DORMANT. No callback runs inside this call. */
+/* Starts to reconnect. The state must be PAWLI_PG_DORMANT. No callback runs inside this call. */
 void pawli_pg_connection_wake(struct pawli_pg_connection *c);
-/* Calls no callback, not even for a running query. */
+/* Closes the connection without calling any callback, not even for a running query. */
 void pawli_pg_connection_close(struct pawli_pg_connection *c);
-/* What the attempt in progress is waiting for. */
+/* Returns a text for error messages that says what the connection attempt is waiting for. */
 const char *pawli_pg_connection_progress(const struct pawli_pg_connection *c);
 
 /* Sends one statement with parameters in text form. The state must be PAWLI_PG_IDLE. The reply
- * callback runs within the command timeout, possibly inside this call. schema.sql may also take the
- * connect timeout. */
+ * callback runs within the command timeout, possibly inside this call. schema.sql gets the connect
+ * timeout instead if that is longer. */
 void pawli_pg_connection_send(struct pawli_pg_connection *c, const char *sql, int n_params,
                               const char *const *params);
 
-/* Whether a script has failed inside its transaction. The next query must be ROLLBACK. */
+/* Returns whether a failed script has left its transaction open. If so, the next query must be
+ * ROLLBACK. */
 bool pawli_pg_connection_is_aborted(const struct pawli_pg_connection *c);
 
-/* Returns 0, or PAWL_ENOPERM and the reason if the result of connect.sql refuses this user. */
+/* Checks in `rows`, the result of connect.sql, whether this user may use pawl's schema. Returns 0,
+ * or PAWL_ENOPERM with the explanation in `reason`. */
 int pawli_pg_check_access(const PGresult *rows, char *reason, size_t size);
 
 /* The value of a column in the first row, or "" if it is NULL or missing. */

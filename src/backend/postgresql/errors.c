@@ -1,4 +1,5 @@
-/* The codes are those of the PostgreSQL manual, appendix "PostgreSQL Error Codes". */
+/* Maps errors to pawl's result codes. The SQLSTATE codes are listed in the PostgreSQL manual,
+ * appendix "PostgreSQL Error Codes". */
 #include "backend/postgresql/errors.h"
 
 #include <stdbool.h>
@@ -23,7 +24,8 @@ static void copy_first_line(const char *message, char ret_reason[PAWLI_PG_REASON
     (void)snprintf(ret_reason, PAWLI_PG_REASON_SIZE, "%.*s", PAWLI_PG_REASON_SIZE - 1, escaped);
 }
 
-/* A server's error has the form "SEVERITY:  SQLSTATE: TEXT" in every language. */
+/* Returns the position of the SQLSTATE in a libpq message, or NULL. An error from the server has
+ * the form "SEVERITY:  SQLSTATE: TEXT" in every language. */
 static const char *find_sqlstate(const char *message)
 {
     for (const char *at = message; (at = strstr(at, ":  ")) != NULL;) {
@@ -40,7 +42,9 @@ bool pawli_pg_is_server_error(const PGconn *conn)
     return find_sqlstate(PQerrorMessage(conn)) != NULL;
 }
 
-/* Whether a retry cannot help. The errors of libpq and PgBouncer have no code of their own. */
+/* Returns whether the login failed because of a wrong database name or TLS setting, so that a retry
+ * cannot help. The errors of libpq and PgBouncer have no specific SQLSTATE, so their text is
+ * matched. */
 static bool is_wrong_address(const char *sqlstate, const char *reason)
 {
     static const char *const texts[] = { "no such database", "server does not support SSL",
@@ -57,10 +61,11 @@ int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASO
 {
     const char *message = PQerrorMessage(conn);
     const char *sqlstate = find_sqlstate(message);
-    const char *cause = strstr(message, "failed: "); /* follows the server's address */
+    /* libpq's message has the form "connection to server at ADDRESS failed: CAUSE". */
+    const char *cause = strstr(message, "failed: ");
 
-    /* After TLS has failed, libpq may try clear text. If pg_hba.conf refuses that, the first error
-     * is the one to fix. */
+    /* After TLS has failed, libpq may try clear text. If pg_hba.conf refuses that second attempt
+     * (28000), report the TLS error in the first line, because that is the one to fix. */
     if (sqlstate != NULL && sqlstate > message + strcspn(message, "\n") &&
         strncmp(sqlstate, "28000", SQLSTATE_LEN) == 0)
         sqlstate = NULL;
@@ -70,7 +75,8 @@ int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASO
         message = cause + strlen("failed: ");
     copy_first_line(message, ret_reason);
 
-    /* PgBouncer reports a wrong password as a protocol violation. */
+    /* Match the text as well as SQLSTATE class 28, because PgBouncer reports a wrong password with
+     * the code of a protocol violation. */
     if (PQconnectionNeedsPassword(conn) || strstr(ret_reason, "authentication failed") != NULL ||
         (sqlstate != NULL && strncmp(sqlstate, "28", 2) == 0))
         return PAWL_EAUTH;
@@ -101,23 +107,23 @@ void pawli_pg_explain_schema_error(int error, const char *cause, char *detail, s
 
 int pawli_pg_result_error(const PGresult *result, char ret_reason[PAWLI_PG_REASON_SIZE])
 {
-    /* pawl.run_v1 commits before it replies, so a cancellation or a lack of memory can follow the
-     * commit. The errors in this table cannot. */
+    /* The errors that prove that nothing was committed. pawl.run_v1 commits before it replies, so
+     * other errors, such as a cancellation or a lack of memory, can come after the commit. */
     static const struct {
         const char *sqlstate;
         int error;
     } refusals[] = {
         { "0A000", PAWL_ENOTPRIMARY }, /* a standby cannot read an unlogged table */
         { "2200H", PAWL_EVERSION },    /* sequence_generator_limit_exceeded */
-        { "22003", PAWL_EVERSION },    /* the same, from setval() */
+        { "22003", PAWL_EVERSION },    /* numeric_value_out_of_range, from setval() */
         { "25006", PAWL_ENOTPRIMARY }, /* read_only_sql_transaction */
         { "3F000", PAWL_EVERSION },    /* invalid_schema_name */
         { "42501", PAWL_ENOPERM },     /* insufficient_privilege */
         { "42", PAWL_EVERSION },       /* an object of the schema is missing or different */
         { "53100", PAWL_ENOSPACE },    /* disk_full */
         { "55P03", PAWL_ENOTREADY },   /* lock_not_available */
-        { "PW002", PAWL_EVERSION },    /* see schema.sql */
-        { "PW003", PAWL_ENOPERM },     /* likewise */
+        { "PW002", PAWL_EVERSION },    /* the schema belongs to a later release of pawl */
+        { "PW003", PAWL_ENOPERM },     /* the server hides its timeline, and with it a failover */
     };
     const char *sqlstate = PQresultErrorField(result, PG_DIAG_SQLSTATE);
     const char *message = PQresultErrorField(result, PG_DIAG_MESSAGE_PRIMARY);

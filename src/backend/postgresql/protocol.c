@@ -1,3 +1,4 @@
+/* Formats the requests for pawl.run_v1, and parses its replies and notifications. */
 #include "backend/postgresql/protocol.h"
 
 #include <inttypes.h>
@@ -20,7 +21,7 @@
 #define HEX_DIGITS "0123456789abcdef"
 /* The prefix \x of a bytea, escaped for a row literal and again for an array literal. */
 #define BYTEA "\\\\\\\\x"
-#define REQUEST_SIZE 256 /* without the name and the value */
+#define REQUEST_SIZE 256 /* buffer size for a request, not counting its lock name and value */
 #define NUMBER_MAX (INT64_C(1) << 53)
 
 char *pawli_pg_hex(char *out, const char *data, size_t len)
@@ -79,7 +80,8 @@ bool pawli_pg_format_request(struct pawli_buf *out, const struct pawli_ordered_r
     struct pawli_entry written = { .value = writes ? request->value : "" };
     size_t value_len = strlen(written.value);
     char *start = pawli_buf_reserve(out, REQUEST_SIZE + 2 * (request->name->len + value_len));
-    const char *id = request->id != NULL ? request->id : ""; /* NULL in a row literal */
+    /* In an SQL row literal, an empty field means NULL. */
+    const char *id = request->id != NULL ? request->id : "";
     char *end;
 
     if (start == NULL)
@@ -117,8 +119,8 @@ static bool read_number(char **fields, int64_t max, int64_t *ret_number)
     return end != text && *end == '\0' && *ret_number >= 0 && *ret_number <= max;
 }
 
-/* Reads ID TOKEN. An owner's row that has ended can still be queued ahead of its next one, which
- * has the same key. Only the token tells them apart. */
+/* Parses the fields "ID TOKEN", which together identify an entry. The id alone is not enough: an
+ * owner's old row can still be in the queue, ahead of its new row with the same id. */
 static bool read_key(char **fields, struct pawli_entry *entry)
 {
     const char *id = strsep(fields, " ");
@@ -145,7 +147,9 @@ static bool parse_entry(char *fields, struct pawli_entry *ret_entry)
     ret_entry->mode = (enum pawl_mode)mode;
     ret_entry->limit = (int)limit;
     ret_entry->has_ended = ret_entry->remaining_ms == 0;
-    ret_entry->session = ret_entry->version; /* any write may have been a renewal */
+    /* The recipe detects a renewal by another process as a change of `session`. Any write may have
+     * been a renewal, so the row's version serves as the session. */
+    ret_entry->session = ret_entry->version;
     ret_entry->value = fields;
     return fields == NULL || pawli_pg_unhex(fields, &value_len);
 }

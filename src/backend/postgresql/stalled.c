@@ -1,3 +1,4 @@
+/* Watches the connections whose server process has not replied in time. See stalled.h. */
 #include "backend/postgresql/stalled.h"
 
 #include <stdbool.h>
@@ -21,8 +22,8 @@
 #define PROBE_DELAY_NS (10000 * PAWLI_NS_PER_MS)
 #define DOUBLINGS_MAX 20
 
-/* libpq may read only a part of a TLS record. The rest is then inside OpenSSL, and the socket does
- * not become readable again. */
+/* Reads until OpenSSL has no buffered input. libpq may read only a part of a TLS record. The rest
+ * would then stay inside OpenSSL, and the socket would not become readable again. */
 bool pawli_pg_read_input(PGconn *conn)
 {
     const SSL *ssl;
@@ -37,7 +38,8 @@ bool pawli_pg_read_input(PGconn *conn)
 
 void pawli_pg_finish(PGconn *conn)
 {
-    if (conn != NULL && pawli_openssl_enter()) { /* otherwise the process is exiting */
+    /* If OpenSSL has been shut down, the process is exiting, and the connection is left open. */
+    if (conn != NULL && pawli_openssl_enter()) {
         PQfinish(conn);
         pawli_openssl_leave();
     }
@@ -62,7 +64,9 @@ static void watch_socket(struct pawli_pg_stalled *stalled, struct pawli_loop *lo
         end_stall(stalled, false);
 }
 
-/* A login is not continued. Any input shows that its process runs, and so will notice the close. */
+/* Discards the late results of a stalled query, and ends the stall when the query is complete. A
+ * connection that stalled during its login is closed at the first input: the input shows that its
+ * server process runs, so that process will notice the close and exit. */
 static void on_socket_ready(struct pawli_watch *watch, unsigned what)
 {
     struct pawli_pg_stalled *stalled = PAWLI_CONTAINER(watch, struct pawli_pg_stalled, watch);
@@ -117,8 +121,10 @@ static bool is_at(const struct pawli_pg_stalled *stalled, const struct pawli_add
            memcmp(stalled->address.bytes, address->bytes, address->len) == 0;
 }
 
-/* A proxy may keep the stalled connections open, and lead new ones to a new primary. Only a login
- * can find that out. So one is allowed after a delay, which doubles if that login stalls too. */
+/* Returns whether the client may open another connection to `address`. With PAWLI_PG_STALLED_MAX
+ * stalled connections it normally may not. But a proxy can keep those open and send new connections
+ * to a new primary, which only a login reveals. One login is therefore allowed after a delay, which
+ * doubles each time that such a login stalls. */
 bool pawli_pg_stalled_allow_login(struct pawli_list *list, const struct pawli_address *address)
 {
     int n_excess = -PAWLI_PG_STALLED_MAX;

@@ -1,4 +1,5 @@
-/* ZooKeeper URLs. The path is the chroot. */
+/* The scheme zookeeper://. The URL's path is the chroot, the node below which all locks are
+ * kept. */
 #include "backend/scheme.h"
 
 const struct pawli_scheme pawli_zookeeper_schemes[] = {

@@ -1,3 +1,5 @@
+/* The administrative calls on ZooKeeper: list, diagnose and init. Each blocks the caller's thread
+ * while its task runs on the event loop. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -22,10 +24,10 @@
 struct admin_task {
     struct pawli_zk_task task;
     struct pawli_job job;
-    struct pawli_report *report; /* of diagnose */
-    struct pawli_buf names;      /* of list; each ends with a NUL */
+    struct pawli_report *report; /* receives the findings of diagnose */
+    struct pawli_buf names;      /* receives the lock names of list, each with its NUL */
     bool out_of_memory;
-    int64_t wanted_offset; /* of init */
+    int64_t wanted_offset; /* the offset of fencing tokens that init is to store */
     int64_t stored_offset;
     int stored_version;
 };
@@ -157,7 +159,8 @@ int pawli_zk_init(struct pawli_admin *admin, uint64_t token_offset, unsigned fla
 
 /* ---- Diagnose ---- */
 
-/* The node has one line for each member, and is empty on a standalone server. */
+/* Reports the number of voting servers from ZooKeeper's configuration node. That node has one line
+ * for each member, and is empty on a standalone server. */
 static void on_config(int rc, const char *value, int len, const struct Stat *stat, const void *data)
 {
     static const char voter[] = ":participant";

@@ -23,14 +23,16 @@
 #include "util/list.h"
 #include "util/map.h"
 
-#define DEFAULT_TICK_MS 2000 /* as in ZooKeeper's sample configuration */
-/* A lock's empty parent node can be deleted just after this client has created it. Creating the
- * entry then fails, and both steps are repeated. */
+#define DEFAULT_TICK_MS 2000 /* the tickTime of ZooKeeper's sample configuration */
+/* How often to try creating an entry's node. A lock's empty parent node can be deleted just after
+ * this client has created it. Creating the entry then fails, and both steps are repeated. */
 #define CREATE_ATTEMPTS_MAX 8
-/* The name of a contender's node, a slash, and the length of the path. */
+/* What an entry's path takes in a ZooKeeper message beyond its parent's path: a slash, the node's
+ * name and a length field. */
 #define PATH_OVERHEAD_BYTES 71
 #define BATCH_MAX 128
-/* A server disconnects a client whose request exceeds jute.maxbuffer, by default 1 MB. */
+/* The size limit for a batch of renewals. It stays far below jute.maxbuffer, by default 1 MB,
+ * because a server disconnects a client whose request exceeds that. */
 #define BATCH_BYTES_MAX ((size_t)64 * 1024)
 #define PATH_SIZE (PAWLI_ZK_ROOT_SIZE + PAWLI_ZK_NAME_SIZE + PAWLI_ENTRY_KEY_SIZE + 1)
 
@@ -44,8 +46,9 @@ static struct pawli_zk_session *session_by_id(const struct pawli_zk_store *store
     return NULL;
 }
 
-/* An entry lives as long as its session, so each lease length needs a session with a matching
- * timeout. Lengths are rounded up to ticks, which bounds the number of sessions. */
+/* Returns the session for a lease length, and creates it if necessary. An entry lives as long as
+ * its session, so each lease length needs a session with a matching timeout. Lengths are rounded up
+ * to whole ticks, which limits the number of sessions. Returns NULL if out of memory. */
 static struct pawli_zk_session *session_for_lease(struct pawli_zk_store *store, int64_t lease_ms)
 {
     int64_t tick_ms = store->tick_ms;
@@ -102,14 +105,15 @@ static uint64_t hash_path(const char *path)
 struct operation {
     struct pawli_zk_task task;
     struct pawli_ordered_request *request;
-    int rc;    /* ZooKeeper's result for the write, or an error that makes the list incomplete */
-    int error; /* a pawl error that does */
+    int rc;    /* ZooKeeper's result for the write, or the error of a failed read */
+    int error; /* a pawl error found while processing the replies, or 0 */
     const char *detail;
     int n_attempts;
-    /* Until an entry's node has been read, its `created` is 0 and `version` is its sequence. */
+    /* The lock's queue. Until an entry's node has been read, its `created` is 0 and its `version`
+     * is the sequence number from the node's name. */
     struct pawli_entry *entries;
     size_t n_entries;
-    size_t n_to_read; /* the leading entries whose nodes are needed */
+    size_t n_to_read; /* how many of the first entries need their node's data to be read */
     size_t n_read;
     size_t parent_len;
     char path[PATH_SIZE];
@@ -144,7 +148,7 @@ static void set_error(struct operation *op, int error, const char *detail)
     op->detail = detail;
 }
 
-/* A missing node is not an error for a read. */
+/* Records the reply to a read, and returns its operation. A missing node is not an error. */
 static struct operation *read_replied(int rc, const void *data)
 {
     struct operation *op = pawli_zk_replied(rc, data);
@@ -200,8 +204,8 @@ static void on_children(int rc, const struct String_vector *children, const void
     }
 }
 
-/* A reply does not name its node. Replies arrive in the order of the requests, so this one is for
- * the first entry that has not been read. */
+/* Stores the data of one entry's node. A reply does not name its node, but replies arrive in the
+ * order of the requests, so it belongs to the first entry that has not been read. */
 static void on_entry(int rc, const char *value, int len, const struct Stat *stat, const void *data)
 {
     struct operation *op = read_replied(rc, data);
@@ -218,7 +222,8 @@ static void on_entry(int rc, const char *value, int len, const struct Stat *stat
     (void)pawli_record_parse(entry->value, &record);
     entry->mode = record.mode;
     entry->limit = record.limit;
-    /* ZooKeeper does not reveal when a session ends, so count the lease from the last write. */
+    /* ZooKeeper does not reveal when a session expires, so estimate the remaining time from the
+     * node's last write. */
     entry->remaining_ms = MAX(record.ttl_ms - MAX(now_ms - MAX(stat->mtime, 0), 0), 0);
 }
 
@@ -247,7 +252,9 @@ static void finish_list(struct pawli_zk_task *task)
         return;
     }
     if (op->n_to_read == op->n_entries)
-        sort_entries(op); /* by czxid, which does not overflow; deleted nodes come first */
+        /* Sort by creation zxid, which unlike the sequence number does not overflow. Nodes that
+         * were deleted meanwhile have 0, so they come first and are skipped. */
+        sort_entries(op);
     request->entries = op->entries;
     request->n_entries = op->n_entries;
     for (size_t i = 0; i < op->n_read && op->entries[i].created == 0; i++) {
@@ -259,7 +266,9 @@ static void finish_list(struct pawli_zk_task *task)
     finish(task, op->error, op->detail);
 }
 
-/* The names give the order and the modes. Nodes are read only if that is not enough. */
+/* Reads the data of the nodes that the request needs. Often it needs none, because the node names
+ * give the order and the modes. A reader needs the first node if that was created as exclusive,
+ * because a downgrade does not change the name. */
 static void read_entries(struct pawli_zk_task *task)
 {
     struct operation *op = (struct operation *)task;
@@ -269,7 +278,9 @@ static void read_entries(struct pawli_zk_task *task)
     sort_entries(op);
     if (op->n_entries > 0 &&
         (request->wants_details || !request->wants_list || op->entries->version < 0))
-        op->n_to_read = op->n_entries; /* -1 means that the sequence has overflowed */
+        /* Read all nodes. A version of -1 means that the sequence numbers have overflowed, so only
+         * the nodes' creation zxids give the order. */
+        op->n_to_read = op->n_entries;
     else if (op->n_entries > 0 && request->for_reader && op->entries->mode == PAWL_MODE_EXCLUSIVE)
         op->n_to_read = 1;
     for (size_t i = 0; i < op->n_to_read && op->error == 0; i++)
@@ -311,7 +322,8 @@ static void start_read(struct pawli_zk_task *task)
     }
 }
 
-/* Call this just before sending the write that confirms the session is alive. */
+/* Sets how long the entry is certain to live if the next write succeeds. Call it just before
+ * sending that write, because the write proves only that the leader knows of earlier heartbeats. */
 static void set_ttl(struct operation *op)
 {
     op->request->ttl_ms =
@@ -401,8 +413,9 @@ static void finish_write(struct pawli_zk_task *task)
 static void apply_update(struct operation *op, const struct Stat *stat)
 {
     copy_stat(&op->request->entry, stat);
-    /* The nodes of an expired session can briefly outlive it, and the next session can still write
-     * to them. Such a node is about to be deleted, so the write promises no time. */
+    /* The nodes of an expired session can briefly outlive it, and the client's next session can
+     * still write to them. Such a node is about to be deleted, so the write must not count as a
+     * renewal. */
     if (stat->ephemeralOwner != op->task.session->id.client_id)
         op->request->ttl_ms = 0;
 }
@@ -449,19 +462,21 @@ static void start_remove(struct pawli_zk_task *task)
     task->step = finish_write;
     pawli_zk_sent(
         task, zoo_adelete(handle, entry_path(op, entry->key), (int)entry->version, on_removed, op));
-    /* The server deletes only 10,000 empty containers per minute by default, which is too slow for
-     * names that are used once. This request fails harmlessly if the parent is in use. */
+    /* Also delete the lock's parent node. By default the server deletes only 10,000 empty
+     * containers per minute, which is too slow for names that are used once. The request fails
+     * harmlessly if the parent has children. */
     if (parent->hash == hash && parent->delete_at_release) {
-        parent->delete_at_release = false; /* a later parent may be another library's */
+        /* Try only once. A later node with this path may have been created by another library. */
+        parent->delete_at_release = false;
         pawli_zk_sent(task, zoo_adelete(handle, parent_path(op), -1, pawli_zk_on_void, op));
     }
 }
 
-/* Renewals that were submitted in the same turn of the loop, and are sent in one multi. */
+/* Renewals that were submitted in the same loop iteration, and are sent as one `multi` request. */
 struct pawli_zk_batch {
     struct pawli_zk_task task;
     size_t n_operations;
-    size_t bytes; /* of their paths and values */
+    size_t bytes; /* the total size of the operations' paths and values */
     struct operation *operations[BATCH_MAX];
     zoo_op_result_t results[BATCH_MAX];
     struct Stat stats[BATCH_MAX];
@@ -492,8 +507,9 @@ static void send_each_alone(struct pawli_zk_batch *batch)
     free(batch);
 }
 
-/* ZooKeeper renews all entries or none. One entry that has changed or is refused must not cost the
- * other locks their renewal. */
+/* Handles the reply to a batch of renewals, of which ZooKeeper applies all or none. One entry that
+ * has changed or is refused must not keep the other locks from being renewed, so each renewal is
+ * then sent again alone. */
 static void finish_batch(struct pawli_zk_task *task)
 {
     struct pawli_zk_batch *batch = (struct pawli_zk_batch *)task;
@@ -531,7 +547,8 @@ static void start_batch(struct pawli_zk_task *task)
                                    batch->results, pawli_zk_on_void, task));
 }
 
-/* Returns false if out of memory. */
+/* Adds a renewal to the session's unsent batch, or starts a new batch. Returns false if out of
+ * memory. */
 static bool add_to_batch(struct pawli_zk_session *session, struct operation *op)
 {
     struct pawli_zk_batch *batch = session->open_batch;
@@ -553,8 +570,8 @@ static bool add_to_batch(struct pawli_zk_session *session, struct operation *op)
     return true;
 }
 
-/* ZooKeeper orders requests only within a session. A read on another session could miss a write
- * whose reply was lost, so all requests for an entry use the entry's session. */
+/* Starts a request on the session that owns its entry. ZooKeeper orders requests only within a
+ * session, so a read on another session could miss a write whose reply was lost. */
 static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_request *request)
 {
     static void (*const first_steps[])(struct pawli_zk_task *) = {
@@ -586,14 +603,17 @@ static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_requ
 struct node_watch {
     struct pawli_zk_task task; /* reads the node, which sets ZooKeeper's watch */
     bool is_reading;
-    struct pawli_ordered_watch *view_watch; /* NULL after unwatch; then the task frees it */
+    /* The watch to which events are reported. NULL if it was stopped during a read; the read's task
+     * then frees this struct. */
+    struct pawli_ordered_watch *view_watch;
     struct pawli_list link;
     struct pawli_map_node by_path;
     char path[PATH_SIZE];
 };
 
-/* A woken waiter lists the queue and starts a new watch. If an ACL denies reading the node, that
- * would be a busy loop. So a denied watch wakes nobody, and its waiters poll. */
+/* Ends the read that sets a watch. If it has failed, wakes the waiters, which list the queue and
+ * start a new watch. If an ACL denies the read, that would be a busy loop, so the waiters are not
+ * woken and rely on polling. */
 static void on_watch_read(struct pawli_zk_task *task)
 {
     struct node_watch *watch = (struct node_watch *)task;
@@ -619,8 +639,9 @@ static void on_watched_entry(int rc, const char *value, int len, const struct St
     struct pawli_ordered_watch *view_watch = watch->view_watch;
 
     (void)stat;
-    /* With several sessions, another one may have listed the node, and this session's server may
-     * not have seen it yet. So a missing node proves a deletion only if there is one session. */
+    /* A missing node proves a deletion only if the client has one session. With several, another
+     * session may have listed the node, and this session's server may not have seen it yet.
+     * Reporting it as gone would then grant a lock that is still held. */
     if (view_watch != NULL && rc == ZNONODE && watch->task.session->next == NULL) {
         pawli_watch_fired(view_watch, PAWLI_WATCH_GONE);
     } else if (view_watch != NULL && rc == ZOK && view_watch->on_downgrade) {
@@ -633,7 +654,8 @@ static void on_watched_entry(int rc, const char *value, int len, const struct St
     }
 }
 
-/* Unlike exists, getData leaves no watch behind if the node is already gone. */
+/* Sets the watch with getData. Unlike `exists`, getData leaves no watch on the server if the node
+ * is already gone. */
 static void send_watch(struct pawli_zk_task *task)
 {
     struct node_watch *watch = (struct node_watch *)task;
@@ -684,7 +706,8 @@ static void stop_watch(void *handle)
         free(watch);
 }
 
-/* A write to the node also ends ZooKeeper's watch, so it is set again. */
+/* Handles a watch event. A ZooKeeper watch fires only once, so if the node was only written, as by
+ * a renewal, the watch is set again. */
 static void on_node_changed(struct pawli_zk_store *store, const char *path, bool deleted)
 {
     struct pawli_map_node *node = pawli_map_first(&store->watches_by_path, hash_path(path));
@@ -810,7 +833,8 @@ static void zk_close(struct pawli_store *base)
     free(store);
 }
 
-/* Sessions connect and send from their own timers, so there is no start or flush. */
+/* This backend needs no `start` or `flush` function, because each session connects and sends from
+ * its own timer. */
 const struct pawli_backend pawli_zookeeper_backend = {
     .name = "zookeeper",
     .open = zk_open,

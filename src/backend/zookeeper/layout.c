@@ -1,3 +1,4 @@
+/* Converts between lock names or queue entries and ZooKeeper's node names. See layout.h. */
 #include "backend/zookeeper/layout.h"
 
 #include <ctype.h>
@@ -17,7 +18,8 @@
 
 #define SEQUENCE_WIDTH 10
 
-/* Source: ZooKeeper Programmer's Guide, "The ZooKeeper Data Model". */
+/* Returns whether a Unicode code point needs no escaping in a node name. The ranges are from the
+ * ZooKeeper Programmer's Guide, "The ZooKeeper Data Model". */
 static bool is_allowed(uint32_t point)
 {
     return (point >= 0x20 && point < 0x7f && point != '/' && point != '%') ||
@@ -102,11 +104,13 @@ bool pawli_zk_parse_contender(const char *node, struct pawli_entry *entry)
     if (strspn(number, "-0123456789") == 0 ||
         strspn(number + 1, "0123456789") != SEQUENCE_WIDTH - 1)
         return false;
-    /* After an overflow the sequence is negative, and the minus sign of a number with ten digits
-     * looks like the '-' that ends a name. So only a number that begins with 0 is trusted. */
+    /* Trust only a sequence number that begins with 0. After an overflow the number is negative,
+     * and the minus sign before ten digits cannot be distinguished from the '-' that ends the
+     * name. */
     entry->version = number[0] == '0' ? strtol(number, NULL, 10) : -1;
     parse_mode(node, entry);
-    /* Curator's id is a UUID with dashes, and kazoo has no "_c_". */
+    /* Recognize the nodes of other libraries: Curator's id is a UUID with dashes, and kazoo's names
+     * do not begin with "_c_". */
     if (strncmp(node, "_c_", 3) != 0 || strcspn(node + 3, "-") != PAWLI_ID_LEN)
         entry->foreign_detail = pawli_foreign_detail(true);
     return true;

@@ -4,8 +4,8 @@
  *     CHROOT/NAME/_c_ID-lock-SEQUENCE     ephemeral; one for each holder or waiter
  *     CHROOT/pawl:token-offset            persistent; a decimal number
  *
- * A reader has "-shared" after its ID, and a semaphore's contender "-limitN". A list of the names
- * therefore shows who holds the lock. */
+ * A reader's node has "-shared" after its ID, and a semaphore's node has "-limitN". The node names
+ * alone therefore show who holds the lock. */
 #ifndef PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
 #define PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
 
@@ -20,21 +20,24 @@
 #define PAWLI_ZK_NAME_SIZE (3 * PAWL_NAME_MAX + 1)
 #define PAWLI_ZK_OFFSET_NODE "/pawl:token-offset"
 
-/* Percent-encodes '%' and whatever ZooKeeper forbids in a path component. len is at most
- * PAWL_NAME_MAX. */
+/* Converts a lock name to a node name, by percent-encoding '%' and whatever ZooKeeper forbids in a
+ * path component. `len` is at most PAWL_NAME_MAX. */
 void pawli_zk_escape(char node[PAWLI_ZK_NAME_SIZE], const char *name, size_t len);
-/* Returns the length of the name, or 0 if pawli_zk_escape() cannot have produced node. */
+/* Converts a node name back to a lock name. Returns its length, or 0 if pawli_zk_escape() cannot
+ * have produced `node`. */
 size_t pawli_zk_unescape(char name[PAWL_NAME_MAX + 1], const char *node);
 
 /* Converts a URL path to "" or "/a/b". Returns false if it is too long or needs escaping. */
 bool pawli_zk_parse_root(const char *path, char root[PAWLI_ZK_ROOT_SIZE]);
 
-/* True if node ends with a sequence number. Every such node is a contender, whichever library made
- * it. Stores the mode and limit with which it was created: other libraries' are exclusive. Stores
- * the sequence in `version`, or -1 if the parent's 32-bit counter may have overflowed, after which
- * the numbers repeat or are negative. */
+/* Parses the name of a child of a lock's node. Returns true if it ends with a sequence number.
+ * Every such node is a holder or waiter, whichever library created it.
+ *
+ * Sets the entry's mode and limit to those at the node's creation; the nodes of other libraries are
+ * exclusive. Sets entry->version to the sequence number, or to -1 if the parent's 32-bit counter
+ * may have overflowed, after which the numbers repeat or are negative. */
 bool pawli_zk_parse_contender(const char *node, struct pawli_entry *entry);
-/* Formats a contender's name, without the sequence. */
+/* Formats the node name of a holder or waiter. ZooKeeper appends the sequence number. */
 void pawli_zk_format_contender(char *node, size_t size, const char *id, enum pawl_mode mode,
                                int limit);
 

@@ -1,3 +1,5 @@
+/* Connects and resumes a ZooKeeper session, sends its heartbeats and runs its tasks. See
+ * session.h. */
 #include "backend/zookeeper/session.h"
 
 #include <stdbool.h>
@@ -148,7 +150,7 @@ void pawli_zk_create_root(struct pawli_zk_task *task)
     }
 }
 
-/* ---- Validity ---- */
+/* ---- How long a session is certain to live ---- */
 
 int64_t pawli_zk_max_lease_ms(const struct pawli_zk_session *session)
 {
@@ -170,10 +172,11 @@ int64_t pawli_zk_require_lease_ms(struct pawli_zk_task *task)
     return 0;
 }
 
-/* Only the leader expires sessions, and a write does not tell it that a session is active. A
- * follower reports activity when the leader pings it, twice per tick. So a successful write proves
- * only that the leader knows of requests that reached the follower a tick earlier. Creating or
- * resuming the session reaches the leader directly. */
+/* Counts the session timeout from the last activity that the leader is certain to know of. Only the
+ * leader expires sessions, and a write does not tell it that a session is active. A follower
+ * reports active sessions when the leader pings it, twice per tick. A successful write therefore
+ * proves only that the leader knows of the heartbeats that completed at least one tick earlier.
+ * Connecting also counts, because creating or resuming a session reaches the leader directly. */
 int64_t pawli_zk_session_expiry_ns(const struct pawli_zk_session *session)
 {
     int64_t reported_before_ns = pawli_after_ns(-session->store->tick_ms);
@@ -206,8 +209,9 @@ static void send_heartbeat(struct pawli_zk_session *s)
 
 /* ---- Connection ---- */
 
-/* zookeeper_close() sends a request that ends the session, and blocks for the reply. Shutting down
- * the socket prevents the wait, and an orderly close also the request. */
+/* Closes the connection. zookeeper_close() would send a request that ends the session, and block
+ * for the reply, so the socket is shut down first. PAWLI_CLOSE_READS prevents only the wait.
+ * PAWLI_CLOSE_ORDERLY also prevents the request, so the session and its locks survive. */
 static void close_handle(struct pawli_zk_session *s, enum pawli_close_mode mode)
 {
     pawli_loop_unwatch(&s->watch);
@@ -225,7 +229,8 @@ static void close_handle(struct pawli_zk_session *s, enum pawli_close_mode mode)
     pawli_list_splice(&s->in_flight, &s->replied);
 }
 
-/* Uses the wording of net/hosts.c. An error that repeats is a warning only the first time. */
+/* Logs a failed or lost connection in the same words as net/hosts.c. Only the first round of
+ * failures is a warning, so that an outage does not flood the log. */
 static void log_failure(const struct pawli_zk_session *s, int error)
 {
     const struct pawli_store_env *env = s->store->ordered.env;
@@ -239,14 +244,17 @@ static void log_failure(const struct pawli_zk_session *s, int error)
     env->log(env->arg, is_new && s == s->store->sessions ? PAWL_LOG_WARN : PAWL_LOG_DEBUG, line);
 }
 
-/* Moves on to the next address. Queued tasks fail only after every endpoint has been tried. */
+/* Closes a failed connection, and schedules an attempt on the next address. Tasks in flight fail at
+ * once. Unsent tasks fail here only after every endpoint has been tried, or if the login was
+ * rejected. */
 static void disconnect(struct pawli_zk_session *s, int error, const char *reason)
 {
     struct pawli_zk_store *store = s->store;
     const struct pawli_endpoint *endpoint = &store->endpoints[s->endpoint];
     bool was_connected = s->state == PAWLI_ZK_CONNECTED;
     bool give_up = error == PAWL_EAUTH;
-    /* After a timeout, a backoff would only delay noticing that the server is back. */
+    /* An attempt that timed out has already waited, so it gets no backoff. A backoff would only
+     * delay noticing that the server is back. */
     bool timed_out = pawli_boot_ns() >= s->deadline_ns;
 
     (void)snprintf(s->detail, sizeof s->detail, "%.100s:%u: %.140s", endpoint->host,
@@ -300,8 +308,9 @@ static void on_verified(struct pawli_zk_task *probe)
     }
 }
 
-/* A multi is committed by a quorum even if it changes nothing. Its reply proves that the server is
- * not isolated, and that it has applied all writes from this session's earlier connections. */
+/* Tests a new connection with a `multi` request, which a quorum commits even if it changes nothing.
+ * The reply proves that the server is not isolated, and that it has applied all writes from this
+ * session's earlier connections. */
 static void verify_server(struct pawli_zk_session *s)
 {
     zoo_op_t check;
@@ -396,12 +405,14 @@ static void finish_lookup(struct pawli_zk_session *s)
     pawli_resolve_free(unused);
 }
 
-/* A server may accept the connection and never reply. If there are others, it gets only half of the
- * connect timeout, so that time is left to try one of them.
+/* Returns the timeout of the next connection attempt. A server may accept the connection and never
+ * reply. If there are several servers, each therefore gets half of the connect timeout, which
+ * leaves time to try another.
  *
- * If all have failed, they may only be slow, and need the time of two replies: TCP's and their own.
- * But all are also silent while their leader hangs, and a session must then find the next leader
- * quickly. So it waits that long only once, until it has expired anyway. */
+ * If all servers have failed, they may only be slow, so the next attempt gets the connect timeout
+ * plus the command timeout. But all servers are also silent while their leader hangs, and a live
+ * session must then find the new leader quickly. The long timeout is therefore used only once while
+ * the session may still be alive. */
 static int64_t attempt_timeout_ms(const struct pawli_zk_session *s)
 {
     const struct pawl_client_options *options = options_of(s);
@@ -452,7 +463,9 @@ static void process_socket(struct pawli_zk_session *s, unsigned what)
 
 static void check_connection(struct pawli_zk_session *s)
 {
-    struct timeval unused; /* The heartbeats make the library's pings unnecessary. */
+    /* Receives the time of libzookeeper's next ping. pawl's heartbeats make those pings
+     * unnecessary. */
+    struct timeval unused;
     int fd, interest = 0;
 
     /* When a send fails, libzookeeper drops the connection, and zookeeper_interest() would then
@@ -477,7 +490,8 @@ static void check_connection(struct pawli_zk_session *s)
         disconnect(s, PAWL_ESYSTEM, "cannot watch the socket");
 }
 
-/* Fails the tasks that have waited too long for a connection. Returns the next such time. */
+/* Fails the tasks that have waited for a connection for the whole connect timeout. Returns when the
+ * next task times out, or PAWLI_NEVER. */
 static int64_t expire_queued_tasks(struct pawli_zk_session *s)
 {
     while (!pawli_list_empty(&s->queued)) {
@@ -540,7 +554,9 @@ static void on_timer(struct pawli_timer *timer)
 static void configure_library(void)
 {
     zoo_set_debug_level((ZooLogLevel)0);
-    zoo_deterministic_conn_order(1); /* Shuffling would reseed the application's random(). */
+    /* Keep libzookeeper from shuffling the servers, which would reseed the application's
+     * random(). */
+    zoo_deterministic_conn_order(1);
 }
 
 struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_store *store, int64_t timeout_ms)

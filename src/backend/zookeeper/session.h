@@ -1,8 +1,8 @@
 /* One ZooKeeper session, driven by the event loop.
  *
- * libzookeeper's own failover resolves names with blocking calls and has no request timeout. So
- * each connection gets a new handle with one numeric address, and this module resumes the session.
- */
+ * libzookeeper's own failover resolves host names with blocking calls and has no request timeout.
+ * This module therefore handles failover itself: for each connection it creates a new libzookeeper
+ * handle with one numeric address, and resumes the session on it. */
 #ifndef PAWLI_BACKEND_ZOOKEEPER_SESSION_H
 #define PAWLI_BACKEND_ZOOKEEPER_SESSION_H
 
@@ -26,7 +26,9 @@
 #include "util/map.h"
 #include "util/timers.h"
 
-/* pawli_zk_session_expiry_ns() normally lags by less than this many ticks. */
+/* A session's timeout is this many server ticks longer than its leases. The margin is needed
+ * because the expiry that the client can prove, pawli_zk_session_expiry_ns(), counts from a
+ * heartbeat that is normally up to this old. */
 #define PAWLI_ZK_MARGIN_TICKS 2
 #define PAWLI_ZK_HEARTBEATS 4
 #define PAWLI_ZK_RECENT_PARENTS 256
@@ -41,31 +43,39 @@ struct pawli_zk_store {
     int64_t tick_ms;
     bool persistent_parents;
 
-    /* One for each session timeout. The first has the default lease, and carries the watches. */
+    /* A list with one session for each session timeout in use. The first session is for the
+     * client's default lease, and carries all watches. */
     struct pawli_zk_session *sessions;
-    struct pawli_zk_session *longest; /* one whose timeout the server has capped, or NULL */
+    /* A session whose timeout the server has reduced to its maximum, or NULL. All longer leases use
+     * it. */
+    struct pawli_zk_session *longest;
     struct pawli_list watches;
     struct pawli_map watches_by_path;
-    /* Parents that this client has created, indexed by the hash of their path. */
+    /* The parent nodes of locks that this client has recently created, indexed by the hash of their
+     * path. */
     struct pawli_zk_parent {
         uint64_t hash;
-        bool delete_at_release; /* false for a name that is used repeatedly */
+        /* Delete the parent node when the lock is released. False if this client has had to create
+         * the node twice, which shows that the name is reused. */
+        bool delete_at_release;
     } parents[PAWLI_ZK_RECENT_PARENTS];
 
     void (*status_changed)(struct pawli_zk_session *session);
     void (*node_changed)(struct pawli_zk_store *store, const char *path, bool deleted);
 };
 
-/* A sequence of steps on one connection. A step either sends requests, passing each result to
- * pawli_zk_sent(), or ends the task and may free it. The next step runs after the last reply. */
+/* An operation that takes several round trips on one connection. Each step either sends requests,
+ * and passes the return code of each zoo_a*() call to pawli_zk_sent(), or ends the task and may
+ * free it. `step` is called again when all those requests have their replies. */
 struct pawli_zk_task {
     void (*step)(struct pawli_zk_task *task);
-    /* Ends the task if the connection fails. */
+    /* Called instead of the next step to end the task with an error, as when the connection
+     * fails. */
     void (*fail)(struct pawli_zk_task *task, int error, const char *detail);
 
     struct pawli_zk_session *session;
     int rc;      /* ZooKeeper's result for the latest reply */
-    bool denied; /* some reply was ZNOAUTH */
+    bool denied; /* an ACL has denied one of the task's requests (ZNOAUTH) */
     size_t n_pending;
     int64_t submitted_ns;
     struct pawli_list link;
@@ -82,49 +92,60 @@ enum pawli_zk_state {
 struct pawli_zk_session {
     struct pawli_zk_store *store;
     zhandle_t *handle;
-    clientid_t id; /* zero until the session is established */
+    clientid_t id; /* resumes the session after a reconnect; zero until it is established */
     int64_t requested_timeout_ms;
-    int64_t timeout_ms; /* as negotiated; the requested value until then */
-    int status;         /* as in pawli_backend.status */
+    /* The session timeout that the server granted; at first the requested one. */
+    int64_t timeout_ms;
+    int status; /* 0 if connected, PAWLI_CONNECTING at first, or the last error */
     char detail[256];
     size_t endpoint;
 
-    /* The owner's. */
+    /* backend.c maintains this group of members. */
     struct pawli_zk_session *next;
-    size_t n_ephemerals;               /* an upper bound */
-    struct pawli_zk_batch *open_batch; /* still queued, so it can take more renewals; or NULL */
+    /* An upper bound on the session's ephemeral nodes. Unless it is 0, closing the client does not
+     * end the session. */
+    size_t n_ephemerals;
+    struct pawli_zk_batch *open_batch; /* an unsent batch that more renewals can join, or NULL */
 
-    /* Private. */
+    /* Private to session.c. */
     enum pawli_zk_state state;
     int connection_error; /* the ZooKeeper error that ended the connection, or ZOK */
-    int64_t deadline_ns;  /* of the state; while connected, of the next reply */
+    /* When the current connection step or backoff ends. While connected: when the next reply is
+     * overdue. */
+    int64_t deadline_ns;
     int64_t dialed_ns;
-    size_t n_failures; /* since the last good connection */
+    size_t n_failures; /* failed connection attempts since the last successful one */
     struct pawli_backoff backoff;
-    struct pawli_resolve *lookups[PAWLI_URL_ENDPOINTS_MAX];  /* may outlive an attempt */
-    struct pawli_resolve *resolved[PAWLI_URL_ENDPOINTS_MAX]; /* kept for a DNS outage */
+    /* The pending DNS lookup of each endpoint. A slow one is kept for the next connection
+     * attempt. */
+    struct pawli_resolve *lookups[PAWLI_URL_ENDPOINTS_MAX];
+    /* The last successful DNS lookup of each endpoint. Its addresses are used while DNS fails. */
+    struct pawli_resolve *resolved[PAWLI_URL_ENDPOINTS_MAX];
     const struct pawli_address *untried;
-    int fd; /* a duplicate, because the library closes its descriptor without notice */
+    int fd; /* a duplicate of the socket, because libzookeeper closes its own without notice */
     struct pawli_watch watch;
     struct pawli_timer timer;
     struct pawli_list queued, in_flight, replied;
-    struct pawli_zk_task probe; /* the verification, then the heartbeats */
+    struct pawli_zk_task probe; /* verifies a new connection, and then sends the heartbeats */
     zoo_op_result_t probe_result;
     int64_t heartbeat_at_ns;
     struct {
         int64_t sent_ns, replied_ns;
-    } heartbeats[PAWLI_ZK_HEARTBEATS]; /* newest first */
+    } heartbeats[PAWLI_ZK_HEARTBEATS]; /* the latest completed heartbeats, newest first */
 };
 
-/* Returns a session that connects by itself and is replaced if it expires, or NULL. */
+/* Creates a session that connects by itself, and starts a new ZooKeeper session if the old one
+ * expires. Returns NULL if out of memory. */
 struct pawli_zk_session *pawli_zk_session_new(struct pawli_zk_store *store, int64_t timeout_ms);
-/* Fails all tasks. A session that may still own nodes is left to expire. */
+/* Fails all tasks and frees the session. If the session may still own nodes, it is left to expire
+ * on the server: ending it would free locks under work that may still be running. */
 void pawli_zk_session_free(struct pawli_zk_session *session);
 bool pawli_zk_session_is_idle(const struct pawli_zk_session *session);
 
 /* The longest lease that the session's timeout supports. */
 int64_t pawli_zk_max_lease_ms(const struct pawli_zk_session *session);
-/* The same for the task's connected session. If there is none, fails the task and returns 0. */
+/* Returns the longest lease that the task's connected session supports. If the session timeout is
+ * too short for any lease, fails the task and returns 0. */
 int64_t pawli_zk_require_lease_ms(struct pawli_zk_task *task);
 /* If a write that is sent now succeeds, the session lives at least until the returned time. */
 int64_t pawli_zk_session_expiry_ns(const struct pawli_zk_session *session);
@@ -132,21 +153,23 @@ int64_t pawli_zk_session_expiry_ns(const struct pawli_zk_session *session);
 /* Runs the task's first step once the session is connected, and never inside this call. */
 void pawli_zk_submit(struct pawli_zk_session *session, struct pawli_zk_task *task);
 void pawli_zk_sent(struct pawli_zk_task *task, int rc);
-/* Every completion calls this, with its task as data. Returns the task. */
+/* Records a reply. Every libzookeeper completion callback must call this with its `data` argument,
+ * which is the task. Returns that task. */
 void *pawli_zk_replied(int rc, const void *data);
-/* Completions that only record the result. */
+/* libzookeeper completion callbacks that only store the result code in the task. */
 void pawli_zk_on_void(int rc, const void *data);
 void pawli_zk_on_string(int rc, const char *value, const void *data);
 void pawli_zk_on_stat(int rc, const struct Stat *stat, const void *data);
-/* Calls task->fail with the translation of a ZooKeeper error. */
+/* Ends the task: calls task->fail with the pawl error for the ZooKeeper error `rc`. */
 void pawli_zk_fail(struct pawli_zk_task *task, int rc);
 
-/* The ACL of new nodes: the authenticated user, or anyone if there is none. */
+/* Returns the ACL for new nodes. It allows only the authenticated user, or everybody if the client
+ * has no password. */
 const struct ACL_vector *pawli_zk_acl(const struct pawli_zk_task *task);
 /* Sends requests that create the chroot and its ancestors. */
 void pawli_zk_create_root(struct pawli_zk_task *task);
 
-/* admin.c: see struct pawli_backend. */
+/* The list, diagnose and init functions of struct pawli_backend, implemented in admin.c. */
 int pawli_zk_list(struct pawli_admin *admin, struct pawli_scan *scan);
 int pawli_zk_diagnose(struct pawli_admin *admin, struct pawli_report *report);
 int pawli_zk_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);
