@@ -1,9 +1,9 @@
--- Whether a client may use this server and its schema. It works on a standby and without the
--- schema, and runs nothing that a user has defined.
+-- Checks whether a client may use this server and the schema pawl. The query works on a standby and
+-- without the schema, and runs no code that a user has defined.
 SET LOCAL search_path = pg_catalog, pg_temp;
 WITH namespace AS (
     SELECT oid, nspowner FROM pg_namespace WHERE nspname = 'pawl'
-), members AS ( -- unlike the other catalogs, pg_depend has an index for this
+), members AS ( -- the schema's objects; only pg_depend has an index to find them by schema
     SELECT classid, objid FROM pg_depend
     WHERE refclassid = 'pg_namespace'::regclass AND refobjid = (SELECT oid FROM namespace)
 ), routines AS (
@@ -27,8 +27,9 @@ SELECT
     EXISTS (SELECT FROM relations WHERE relname = 'entry') AS has_table,
 
     coalesce(
-        -- The owner can replace the routines, and a client runs them with its own rights. So an
-        -- administrator may use them only if the owner has those rights already.
+        -- The schema's owner can replace the routines, and a client runs them with its own rights.
+        -- Refuse an administrator unless the owner already has the same rights, because the owner
+        -- could otherwise gain them.
         (SELECT format('the schema pawl belongs to the user %s, whose code must not run with an '
                        'administrator''s rights; connect as that user, or as an ordinary one',
                        owner::regrole)

@@ -1,4 +1,5 @@
--- The settings and the state of the schema. Every user may read these.
+-- Reads the server's settings and the state of the schema, for `pawl doctor` and before an
+-- installation. It needs no privileges.
 SET LOCAL search_path = pg_catalog, pg_temp;
 WITH relations AS (
     SELECT relname FROM pg_class WHERE relnamespace = to_regnamespace('pawl')

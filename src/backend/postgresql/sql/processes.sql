@@ -1,6 +1,6 @@
--- Identifies this server process, and terminates those of the client's stalled connections, which
--- $1 lists. A pid can be reused, so the id includes the start time. A client works without this
--- query if the server refuses it.
+-- Returns the id of this server process, and terminates the processes of the client's stalled
+-- connections, whose ids are in $1. A pid can be reused, so an id includes the start time. A client
+-- works without this query if the server refuses it.
 SELECT
     pg_catalog.min(id) FILTER (WHERE pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()) AS own,
     pg_catalog.string_agg(CASE WHEN pg_catalog.pg_terminate_backend(pid) THEN id END, ' ')

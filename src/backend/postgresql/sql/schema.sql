@@ -1,28 +1,31 @@
 -- The schema in which pawl keeps its locks, for PostgreSQL 12 or later.
 --
 -- The first acquire runs this script if the schema is missing and its user may create it. Otherwise
--- run it as any user who may; it needs no superuser. Run it again to repair or upgrade. Then:
+-- run it as any user who may; it needs no superuser. Run it again to repair or upgrade the schema.
+-- Then give the application's user access:
 --
 --     GRANT USAGE ON SCHEMA pawl TO app;
 --     GRANT EXECUTE ON ALL ROUTINES IN SCHEMA pawl TO app;
 --
 -- A lock is a queue of rows in pawl.entry, in the order of their tokens. The rows at the front hold
--- the lock. A client learns that from a list of the queue, or from the release that lets it in.
--- Five rules make this safe:
+-- the lock. A client learns that it holds the lock by listing the queue, or from a notification
+-- that the previous holder's release sends. Five rules make this safe:
 --
--- 1. Every request but a renewal or a peek runs under an advisory lock on its name, in READ
---    COMMITTED. So it sees all earlier changes of the queue, and a new row always joins the end.
+-- 1. Every request, except a renewal and pawl.peek(), runs in READ COMMITTED under an advisory lock
+--    on its lock name. It therefore sees all earlier changes of the queue, and a new row always
+--    joins the end.
 -- 2. A lock passes on only when a row is deleted, and a row is never deleted while a transaction
 --    that has passed pawl.assert_held() for it is open.
--- 3. A change that lets a waiter in is durable before anybody sees it. A new or updated row is
---    durable before its client gets the reply. Both make all earlier changes durable too.
+-- 3. A change that gives a waiter the lock is durable before anybody sees it. A new or updated row
+--    is durable before its client gets the reply. Both also make all earlier changes durable.
 -- 4. A promoted standby may lack recent changes. It adds no row and lets none expire until every
---    lease of the old primary has ended: the recovery period.
--- 5. Tokens follow the clock, so they keep increasing if the counter is set back. What a client
---    knows about a queue counts only within an epoch, and a token that is out of order ends that.
+--    lease of the old primary has ended. This time is the recovery period.
+-- 5. Tokens follow the clock, so they keep increasing if the counter is set back. What a client has
+--    cached about a queue is valid only within an epoch, a period in which the server has lost no
+--    commit. A token that would be out of order ends the epoch.
 --
--- Clients call only the routines whose names end in a version. A later release adds new ones
--- beside them, so that old and new clients can run together.
+-- Clients call only the routines whose names end in a version. A later release adds new ones beside
+-- them, so that old and new clients can run together.
 
 BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL client_min_messages = warning;
@@ -34,20 +37,23 @@ DO $$
 DECLARE
     other_owner regrole;
 BEGIN
-    -- Several clients may start at once. The first key of pawl's advisory locks is "pawl" in ASCII
-    -- for lock names. It is the next number for this script (0), epochs (1) and the counter (2).
+    -- Several clients may run this script at once, so serialize them. The advisory locks on lock
+    -- names have the first key 1885435756, which is "pawl" in ASCII. The next number is for
+    -- internal locks, with the second key 0 for this script, 1 for epochs and 2 for the counter.
     SET LOCAL lock_timeout = '10s';
     PERFORM pg_advisory_xact_lock(1885435757, 0);
-    -- Only a repair locks a table. While it waits for that lock, all clients wait behind it.
+    -- A repair may have to lock a table. All clients wait behind it while it waits for that lock,
+    -- so keep the wait short.
     SET LOCAL lock_timeout = '200ms';
 
-    -- IF NOT EXISTS would need the CREATE privilege even if the schema exists.
+    -- CREATE SCHEMA IF NOT EXISTS would need the CREATE privilege even if the schema exists.
     IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'pawl') THEN
         CREATE SCHEMA pawl;
     END IF;
 
-    -- The routines run with their owner's rights. Whoever owns something that they use could
-    -- replace it, and so gain those rights.
+    -- Refuse to install if a user without this user's rights owns a part of the schema. The
+    -- routines run with their owner's rights, so that other user could gain those rights by
+    -- replacing the part.
     SELECT owner INTO other_owner FROM (
         SELECT nspowner FROM pg_namespace WHERE nspname = 'pawl'
         UNION SELECT proowner FROM pg_proc WHERE pronamespace = to_regnamespace('pawl')
@@ -57,59 +63,70 @@ BEGIN
         RAISE 'the schema pawl belongs to the user %', other_owner USING ERRCODE = '42501';
     END IF;
 
-    -- The version is not in a table, because tools empty tables.
+    -- Do not overwrite the schema of a later release. The version is stored in the comment on a
+    -- type and not in a table, because some tools empty all tables.
     IF substring(obj_description(to_regtype('pawl.batch'), 'pg_type')
                  FROM '^version ([0-9]+)$')::integer > 1 THEN
         RAISE 'the schema "pawl" belongs to a later release of pawl' USING ERRCODE = 'PW002';
     END IF;
 END $$;
 
--- Fencing tokens. With a cache, sessions would draw them out of order.
+-- The source of fencing tokens. With a larger CACHE, sessions would draw tokens out of order.
 CREATE SEQUENCE IF NOT EXISTS pawl.counter MAXVALUE 9007199254740991 CACHE 1;
--- Its value means nothing: see pawl.flush().
+-- pawl.flush() sets this sequence only to write a WAL record. Its value means nothing.
 CREATE SEQUENCE IF NOT EXISTS pawl.flush_marker;
 
--- One row for each owner that holds a lock or waits for it. No indexed column changes, so a renewal
--- is a HOT update. Truncating the table would take an exclusive lock on it.
+-- One row for each owner that holds a lock or waits for it. A renewal changes no indexed column, so
+-- it is a cheap HOT update. vacuum_truncate is off, because shrinking the table would take an
+-- exclusive lock on it and block all clients.
 CREATE TABLE IF NOT EXISTS pawl.entry (
     token      bigint NOT NULL,      -- the fencing token, and the place in the queue
-    version    bigint NOT NULL,      -- changes with every write
-    expires_at timestamptz NOT NULL, -- '-infinity': ended, but kept in place by rule 2
+    version    bigint NOT NULL,      -- changes with every write; used for compare-and-swap
+    -- '-infinity' means that the row was released or has expired, but keeps its place while a
+    -- transaction that has passed pawl.assert_held() for it is open (rule 2).
+    expires_at timestamptz NOT NULL,
     mode       integer NOT NULL,     -- 0: exclusive, 1: shared, 2: semaphore
-    permits    integer NOT NULL,     -- of a semaphore; otherwise 0
-    name       bytea NOT NULL,       -- with the client's prefix
-    id         text COLLATE "C" NOT NULL, -- the same for all processes of one owner
-    channel    text COLLATE "C",     -- where its clients listen, with spaces between; NULL: they poll
+    permits    integer NOT NULL,     -- the limit of a semaphore; otherwise 0
+    name       bytea NOT NULL,       -- the lock name, including the client's prefix
+    -- Identifies the owner; the same in all of its processes.
+    id         text COLLATE "C" NOT NULL,
+    -- The NOTIFY channels of the owner's clients, separated by spaces. NULL if the clients poll.
+    channel    text COLLATE "C",
     value      bytea NOT NULL,       -- the owner and its holds, which only clients interpret
-    min_token  bigint NOT NULL DEFAULT 0, -- no row ahead of this one has a lower token
-    timeout_at timestamptz           -- when its only waiter gives up; NULL after any update
+    -- No row ahead of this one has a lower token, so a search of the queue can start here.
+    min_token  bigint NOT NULL DEFAULT 0,
+    -- When the waiter gives up, after which a release may skip the row. Any update sets it to NULL.
+    timeout_at timestamptz
 ) WITH (vacuum_truncate = false, autovacuum_vacuum_scale_factor = 0,
         autovacuum_vacuum_threshold = 1000);
 
--- What one epoch passes on to the next. A restore can add an older row, which has another key.
+-- The state that must survive a crash or a failover. It normally has one row, for the current epoch
+-- (see pawl.epoch). Restoring a dump can add an older row, which has another key.
 CREATE TABLE IF NOT EXISTS pawl.state (
-    first_token    bigint PRIMARY KEY, -- of the epoch
-    history        text,               -- see pawl.read_history()
+    first_token    bigint PRIMARY KEY, -- the first token of the epoch that wrote this row
+    history        text,               -- system id and timeline; a change reveals a promotion
     recovery_ms    bigint NOT NULL,    -- the longest recovery period of any client with a lease
-    promoted_at    timestamptz,        -- when a client noticed the last promotion
-    promoted_token bigint NOT NULL,    -- lower tokens and versions are from before it
+    promoted_at    timestamptz,        -- when a client first noticed that a standby was promoted
+    promoted_token bigint NOT NULL,    -- lower tokens and versions are from before the promotion
     lead_us        bigint NOT NULL     -- how far the tokens are ahead of the clock
 );
 
--- An epoch is a time in which the server has lost no commit. Because the table is unlogged, it is
--- empty after a crash and on a promoted standby.
+-- The current epoch: a period in which the server has lost no commit. The table is unlogged, so it
+-- is empty after a crash and on a promoted standby. The next request then begins a new epoch.
 CREATE UNLOGGED TABLE IF NOT EXISTS pawl.epoch (
-    first_token       bigint NOT NULL,      -- also identifies the epoch
-    -- A restored dump or a copy of the database has this row too, but has lost commits. It is in
-    -- another file, or on another server.
+    first_token       bigint NOT NULL,      -- the epoch's first fencing token, and its id
+    -- The table's file path and the server's start time when the epoch began. A restored dump or a
+    -- copy of the database also has this row, although it has lost commits. One of these two values
+    -- then differs, which makes the row invalid.
     file              text NOT NULL,
     server_started_at timestamptz NOT NULL,
     next_sweep_at     timestamptz NOT NULL,
     next_sweep_block  bigint NOT NULL
 );
 
--- An old snapshot, as during pg_dump, keeps deleted rows in the index ahead of their queue. These
--- rows say where a search can start instead. They only save time, so any of them may be deleted.
+-- Hints where the search for a lock's queue can start. An old snapshot, as during pg_dump, keeps
+-- deleted rows in the index ahead of the live ones, and stepping over them is slow. The hints only
+-- save time, so any of them may be deleted.
 CREATE UNLOGGED TABLE IF NOT EXISTS pawl.bound (
     epoch     bigint NOT NULL,
     min_token bigint NOT NULL, -- in this epoch, the queue has no lower token
@@ -117,18 +134,20 @@ CREATE UNLOGGED TABLE IF NOT EXISTS pawl.bound (
     name      bytea NOT NULL
 ) WITH (vacuum_truncate = false);
 
--- These statements have no IF NOT EXISTS, or would lock the table in spite of it.
+-- Creates the missing indexes and types. It checks for them explicitly, because these statements
+-- either have no IF NOT EXISTS, or would lock the table in spite of it.
 DO $$
 BEGIN
     IF to_regclass('pawl.entry_pkey') IS NULL THEN
         ALTER TABLE pawl.entry ADD PRIMARY KEY (name, token);
     END IF;
-    -- Finds an owner in a long queue. It omits a row that began its queue, which stays the first.
+    -- This index finds an owner's row in a long queue. It omits a row that was created in an empty
+    -- queue, because such a row is always found at the front.
     IF to_regclass('pawl.entry_owner') IS NULL THEN
         CREATE INDEX entry_owner ON pawl.entry (hashtext(id || encode(name, 'hex')), token)
         WHERE min_token <> token;
     END IF;
-    -- These two are read backwards, which finds the live row before the dead ones.
+    -- The next two indexes are scanned backwards, which finds the newest row before the dead ones.
     IF to_regclass('pawl.bound_latest') IS NULL THEN
         CREATE INDEX bound_latest ON pawl.bound (name, epoch, min_token);
     END IF;
@@ -140,25 +159,27 @@ BEGIN
         CREATE TYPE pawl.request_v1 AS (
             op        text,    -- read, list, inspect, peek, create, update, renew or remove
             name      bytea,
-            min_token bigint,  -- from an earlier reply, or 0; as in pawl.bound
+            min_token bigint,  -- where to start searching the queue; from an earlier reply, or 0
             lists     boolean, -- reply with a list of the queue
             id        text,
-            token     bigint,  -- these two are of the row as the client knows it, or 0
+            token     bigint,  -- token and version of the row as the client knows it, or 0
             version   bigint,
-            lease_ms  bigint,  -- 0 keeps the expiry
+            lease_ms  bigint,  -- the new lease; 0 leaves the row's expiry unchanged
             mode      integer,
             permits   integer,
             value     bytea,
-            wait_ms   bigint   -- left until the caller gives up; NULL if unlimited or not waiting
+            wait_ms   bigint   -- time until the waiter gives up; NULL if unlimited or not waiting
         );
     END IF;
 
-    -- What the requests of one batch share.
+    -- The time and server state that all requests of one batch use.
     IF to_regtype('pawl.batch') IS NULL THEN
         CREATE TYPE pawl.batch AS (
             now            timestamptz,
-            expired_until  timestamptz, -- now, or '-infinity' during a recovery period
-            recovery_end   timestamptz, -- NULL outside a recovery period
+            -- Rows with expires_at up to this time have expired. It is `now`, or '-infinity' during
+            -- the recovery period after a promotion, in which nothing may expire.
+            expired_until  timestamptz,
+            recovery_end   timestamptz, -- when new locks are granted after a promotion, or NULL
             epoch          bigint,
             promoted_token bigint,
             lead_us        bigint,
@@ -168,7 +189,8 @@ BEGIN
 END $$;
 COMMENT ON TYPE pawl.batch IS 'version 1';
 
--- Default privileges or GRANT ALL let others add triggers, which would run with the owner's rights.
+-- Revokes TRIGGER on pawl's tables. Default privileges or GRANT ALL would let other users add
+-- triggers, which would run with the rights of the schema's owner.
 DO $$
 DECLARE
     command text;
@@ -186,16 +208,17 @@ END $$;
 
 ---- Durability ------------------------------------------------------------------------------------
 
--- Makes this transaction durable before others see it. If the wait for a synchronous standby is
--- canceled, only a warning tells the client. The result means nothing, but an assignment is much
--- faster than PERFORM.
+-- Makes this transaction durable before others see it. It also enables warnings, because a warning
+-- is the only sign that the wait for a synchronous standby was canceled. The result means nothing:
+-- it lets callers use an assignment, which is much faster than PERFORM.
 CREATE OR REPLACE FUNCTION pawl.commit_durably() RETURNS text
 LANGUAGE sql AS $$
     SELECT set_config('synchronous_commit', 'on', true)
            || set_config('client_min_messages', 'warning', true)
 $$;
 
--- Makes the commit wait until all earlier ones are durable. It only does if it has written WAL.
+-- Makes this transaction's commit wait until all earlier commits are durable. A commit waits only
+-- if its transaction has written WAL, so the function sets a dummy sequence.
 CREATE OR REPLACE FUNCTION pawl.flush() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
@@ -209,7 +232,7 @@ LANGUAGE sql STABLE AS $$
     SELECT (date_part('epoch', moment) * 1e6)::bigint
 $$;
 
--- Returns a new token of at least `target`.
+-- Advances the counter of fencing tokens, and returns a new token of at least `target`.
 CREATE OR REPLACE FUNCTION pawl.raise_counter(target bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -227,8 +250,8 @@ EXCEPTION WHEN SQLSTATE 'PW000' THEN
     RETURN nextval('pawl.counter');
 END $$;
 
--- The epoch of this server, or no row if none has begun. As a view, it would make the script
--- wait for pg_dump.
+-- Returns the current row of pawl.epoch, or no row if a new epoch must begin, as after a restart or
+-- a restore. It is not a view, because replacing a view would make this script wait for pg_dump.
 CREATE OR REPLACE FUNCTION pawl.current_epoch() RETURNS SETOF pawl.epoch
 LANGUAGE sql STABLE AS $$
     SELECT * FROM pawl.epoch
@@ -237,8 +260,9 @@ LANGUAGE sql STABLE AS $$
     ORDER BY first_token DESC, next_sweep_at DESC LIMIT 1
 $$;
 
--- SYSTEM_IDENTIFIER/TIMELINE, which changes with a promotion. Managed servers withhold these
--- functions, with various errors. Without the timeline the result is NULL, unless it is required.
+-- Returns 'SYSTEM_IDENTIFIER/TIMELINE', which changes when a standby is promoted. Some managed
+-- servers deny the functions that it needs, with various errors. If the timeline is unavailable, it
+-- returns NULL, or raises an error if is_required is set.
 CREATE OR REPLACE FUNCTION pawl.read_history(is_required boolean) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -255,7 +279,9 @@ EXCEPTION WHEN OTHERS THEN
     RETURN '/' || timeline;
 END $$;
 
--- Runs on first use, and after a restart, a crash, a promotion, a restore or a reset of the tables.
+-- Begins a new epoch (a period without lost commits), unless a valid one exists. That is needed on
+-- first use, and after a restart, a crash, a promotion, a restore or a reset of the tables. After a
+-- promotion it also starts the recovery period.
 CREATE OR REPLACE FUNCTION pawl.begin_epoch(needs_history boolean) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -291,7 +317,8 @@ BEGIN
     PERFORM pawl.commit_durably();
 END $$;
 
--- Makes the next batch begin an epoch, with tokens above this one.
+-- Ends the current epoch. The next batch begins a new one with tokens above last_token, which makes
+-- the clients confirm their locks.
 CREATE OR REPLACE FUNCTION pawl.end_epoch(last_token bigint) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -299,8 +326,9 @@ BEGIN
     DELETE FROM pawl.epoch;
 END $$;
 
--- Rule 5. Returns a token within 10 ms of the clock and its lead. If the counter or the clock has
--- been set so that this token would be out of order, ends the epoch and returns NULL.
+-- Returns a new fencing token above last_token, and within 10 ms of the clock plus lead_us (rule
+-- 5). If somebody has set the counter or the clock so that this is impossible, it ends the epoch
+-- and returns NULL, and the request has to be repeated.
 CREATE OR REPLACE FUNCTION pawl.next_token(last_token bigint, lead_us bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -319,7 +347,9 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- The end of the recovery period for a client with this setting, or NULL if it is over.
+-- Returns when the recovery period after a promotion ends. Its length is the larger of this
+-- client's setting (client_ms) and the longest setting of any client. Returns NULL if the period is
+-- over, or if client_ms is 0.
 CREATE OR REPLACE FUNCTION pawl.recovery_end(promoted_at timestamptz, longest_ms bigint,
                                              client_ms bigint, now timestamptz)
 RETURNS timestamptz LANGUAGE sql STABLE AS $$
@@ -329,18 +359,20 @@ RETURNS timestamptz LANGUAGE sql STABLE AS $$
 $$;
 
 ---- Requests --------------------------------------------------------------------------------------
--- Each returns one line: STATUS MIN_TOKEN, and then ;ENTRY for each row that the client needs.
+-- The reply to a request is one line: STATUS MIN_TOKEN, and then ;ENTRY for each row that the
+-- client needs. MIN_TOKEN says where later searches of the queue can start. STATUS is one of:
 --
 --     read       nothing was written
 --     written    the row was created or updated
---     reordered  the same, and waiters must list the queue again
+--     reordered  the row was downgraded or expires earlier, so waiters must list the queue again
 --     deleted    the row was deleted; the entries are those of this client that now hold the lock
---     ended      the row has ended, but keeps its place (rule 2)
+--     ended      the row was released, but keeps its place for an open transaction (rule 2)
 --     changed    refused: the row is gone or has another version
 --     recovering refused because of a promotion (rule 4)
 --     again      nothing was done, and the client sends the request again
 
--- ID TOKEN VERSION MODE PERMITS REMAINING_MS [VALUE]. REMAINING_MS is 0 if the row has ended.
+-- Formats a row for a reply, as ID TOKEN VERSION MODE PERMITS REMAINING_MS [VALUE]. REMAINING_MS is
+-- 0 if the row was released or has expired, but still keeps its place.
 CREATE OR REPLACE FUNCTION pawl.format_entry(e pawl.entry, b pawl.batch, with_value boolean)
 RETURNS text LANGUAGE sql STABLE AS $$
     SELECT concat_ws(' ', e.id, e.token, e.version, e.mode, e.permits,
@@ -350,7 +382,7 @@ RETURNS text LANGUAGE sql STABLE AS $$
         CASE WHEN with_value THEN encode(e.value, 'hex') END)
 $$;
 
--- Greater than every token.
+-- Returns a number above every token. As the end of a range of tokens, it means "no limit".
 CREATE OR REPLACE FUNCTION pawl.no_token() RETURNS bigint
 LANGUAGE sql IMMUTABLE AS $$
     SELECT 9223372036854775807
@@ -361,9 +393,10 @@ RETURNS SETOF pawl.entry LANGUAGE sql STABLE AS $$
     SELECT * FROM pawl.entry WHERE name = lock_name AND token >= lower_bound ORDER BY token LIMIT 1
 $$;
 
--- Returns a lower bound of the queue's tokens that has few deleted rows above it, and whether the
--- queue is empty. If the search is slow, or with must_save, it saves the bound for all clients.
--- That needs the advisory lock.
+-- Finds where a lock's queue begins, so that later searches can skip its deleted rows. Returns that
+-- lower bound of the tokens, and whether the queue is empty. If the search is slow, or with
+-- must_save, it saves the bound in pawl.bound for all clients. Saving needs the name's advisory
+-- lock, or the bound could hide a row that is just being created.
 CREATE OR REPLACE FUNCTION pawl.search_queue(r pawl.request_v1, b pawl.batch, must_save boolean,
                                              OUT lower_bound bigint, OUT is_empty boolean)
 LANGUAGE plpgsql AS $$
@@ -389,7 +422,8 @@ BEGIN
     lower_bound := greatest(front, saved, r.min_token);
 END $$;
 
--- The rows up to this token hold the lock. It reads no further than the first waiter.
+-- Given the first row of a queue, returns the token up to which rows hold the lock. It reads no
+-- further than the first waiter.
 CREATE OR REPLACE FUNCTION pawl.last_holder(front pawl.entry) RETURNS bigint
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -405,7 +439,8 @@ BEGIN
         ORDER BY token LIMIT 1), pawl.no_token());
 END $$;
 
--- A list has the holders and the first 32 waiters. Returns the token of the next row.
+-- Returns the token of the first row that a list of the queue omits, or pawl.no_token() if it omits
+-- none. A list has the holders and the first 32 waiters.
 CREATE OR REPLACE FUNCTION pawl.list_end(front pawl.entry) RETURNS bigint
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -415,8 +450,9 @@ BEGIN
                      ORDER BY token OFFSET 32 LIMIT 1), pawl.no_token());
 END $$;
 
--- The owner's row, unless it has ended. The name is compared in a way that no index serves, or the
--- planner could choose to read the whole queue.
+-- Returns the owner's row in the queue that begins with `front`, unless that row is marked as
+-- ended. The name is compared with IS NOT DISTINCT FROM, which no index serves. With "=", the
+-- planner could choose the primary key and read the whole queue.
 CREATE OR REPLACE FUNCTION pawl.find_owner(front pawl.entry, owner_id text, OUT own pawl.entry)
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -431,15 +467,17 @@ BEGIN
     ORDER BY token LIMIT 1;
 END $$;
 
--- An owner can wait in several clients, and each must hear of the grant. Keeps the 16 that have
--- written last. The others notice a grant when they list the queue again.
+-- Adds a client's NOTIFY channel to a row's list of channels. An owner can wait in several clients,
+-- and each needs the notification of the grant. Only the 16 clients that wrote last are kept. Any
+-- others notice the grant when they next list the queue.
 CREATE OR REPLACE FUNCTION pawl.add_channel(channels text, added text) RETURNS text
 LANGUAGE sql STABLE AS $$
     SELECT nullif(array_to_string(
         (added || array_remove(string_to_array(channels, ' '), added))[:16], ' '), '')
 $$;
 
--- Sends "NAME" to the other clients near the front, which then list the queue.
+-- Notifies the other clients near the front of a queue that it has changed, so that they list it
+-- again. The payload is the lock name in hexadecimal.
 CREATE OR REPLACE FUNCTION pawl.notify_queue(r pawl.request_v1, b pawl.batch) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -452,8 +490,9 @@ BEGIN
       AND listener <> coalesce(b.channel, '');
 END $$;
 
--- Reports that a row now holds the lock: with "NAME ID TOKEN" to another client, or else in the
--- result, which is a part of the reply.
+-- Reports that the row `e` has got the lock, unless it has expired. Other clients get a NOTIFY with
+-- "NAME ID TOKEN". If the row belongs to the calling client, the function instead returns it as a
+-- part of the reply.
 CREATE OR REPLACE FUNCTION pawl.hand_off(e pawl.entry, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -472,9 +511,10 @@ BEGIN
     RETURN NULL;
 END $$;
 
--- A transaction that has checked a row holds FOR KEY SHARE on it. FOR UPDATE conflicts with that,
--- so SKIP LOCKED leaves such a row alone (rule 2). Waiters list again when a row is due, and need
--- no notification.
+-- Deletes the expired rows of one lock. A transaction that has passed pawl.assert_held() holds FOR
+-- KEY SHARE on its row. FOR UPDATE SKIP LOCKED skips such a row, so it is only marked as ended and
+-- keeps its place (rule 2). Waiters need no notification, because they list the queue whenever a
+-- row is due to expire.
 CREATE OR REPLACE FUNCTION pawl.delete_expired(r pawl.request_v1, b pawl.batch) RETURNS void
 LANGUAGE plpgsql AS $$
 BEGIN
@@ -488,8 +528,9 @@ BEGIN
     PERFORM pawl.commit_durably();
 END $$;
 
--- The rows before list_end, and the owner's. An exclusive entry with version 0 stands for the rest.
--- It is due in a second, so that the client lists again in case one of those rows has expired.
+-- Formats a list of the queue: the rows before list_end, and the caller's own row. One exclusive
+-- placeholder with version 0 stands for all omitted rows. It shows one second of remaining time, so
+-- that the client then lists again, in case an omitted row has expired.
 CREATE OR REPLACE FUNCTION pawl.format_list(r pawl.request_v1, b pawl.batch, list_end bigint,
                                             own pawl.entry)
 RETURNS text LANGUAGE plpgsql AS $$
@@ -508,8 +549,9 @@ BEGIN
     RETURN list;
 END $$;
 
--- A create in an empty queue, which is the usual case, takes one statement. Otherwise returns NULL.
--- With is_known_empty, it does not search again: no row can appear under the advisory lock (rule 1).
+-- The fast path of an acquire: inserts the first row of an empty queue with one statement. Returns
+-- the reply, or NULL if the queue is not empty. With is_known_empty it does not search again,
+-- because no row can appear while the caller has the name's advisory lock (rule 1).
 CREATE OR REPLACE FUNCTION pawl.begin_queue(r pawl.request_v1, b pawl.batch, is_known_empty boolean)
 RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
@@ -532,7 +574,8 @@ BEGIN
                                        r.id, r.mode, r.permits, r.lease_ms) END;
 END $$;
 
--- read, list, inspect and create.
+-- Runs a read, list, inspect or create request, and returns its reply. With expires_rows, it first
+-- deletes the lock's expired rows if it meets one.
 CREATE OR REPLACE FUNCTION pawl.read_queue(r pawl.request_v1, b pawl.batch, expires_rows boolean)
 RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
@@ -600,8 +643,9 @@ BEGIN
     RETURN concat('read ', r.min_token, list);
 END $$;
 
--- Lists the holders for a client's admission control. No grant rests on it, so it need not wait for
--- the name's advisory lock, which a crowd keeps busy. REMAINING_MS is always 1.
+-- Lists the holders of a lock for a client's admission control. The result never grants a lock, so
+-- the function need not wait for the name's advisory lock, which is busy under contention.
+-- REMAINING_MS is always 1.
 CREATE OR REPLACE FUNCTION pawl.peek(r pawl.request_v1) RETURNS text
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
@@ -616,7 +660,8 @@ BEGIN
         FROM pawl.entry WHERE name = r.name AND token BETWEEN front.token AND last_holder));
 END $$;
 
--- update, and renew, which is an update by a client that holds the lock.
+-- Runs an update or renew request: writes the row if it still has the version that the client
+-- knows, and has not expired. A renew is an update by a client that already holds the lock.
 CREATE OR REPLACE FUNCTION pawl.update_entry(r pawl.request_v1, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -664,7 +709,8 @@ BEGIN
     RETURN 'written 0;' || pawl.format_entry(updated, b, false);
 END $$;
 
--- Hands the lock to the rows that had to wait only for the deleted one.
+-- After a row was deleted, reports the grant to each row that gets the lock as a result. Returns
+-- the calling client's rows among them, for the reply.
 CREATE OR REPLACE FUNCTION pawl.admit_waiters(deleted pawl.entry, front pawl.entry, b pawl.batch)
 RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
@@ -685,10 +731,11 @@ BEGIN
             WHERE (e).token > deleted.token);
 END $$;
 
--- In a crowd, the first waiters have often timed out, and their removals are still on the way.
--- Handing the lock to each in turn can take so long that no waiter gets it in time. This deletes
--- them, and returns the new first row. Once the lock has come too late for one waiter, it also
--- skips those that are about to time out. None of these rows may ever have held the lock.
+-- Deletes the waiters at the front of a queue that have timed out, and returns the new first row.
+-- Under heavy contention their own removals are often still on the way, and handing the lock to
+-- each of them can take so long that no waiter gets it in time. Once the lock has come too late for
+-- one waiter (is_late), waiters with at most 100 ms left are also skipped. The caller must be sure
+-- that none of these rows has held the lock.
 CREATE OR REPLACE FUNCTION pawl.skip_timed_out(INOUT front pawl.entry, b pawl.batch, is_late boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -708,6 +755,8 @@ BEGIN
     END LOOP;
 END $$;
 
+-- Runs a remove request, for a release or a waiter that gives up. Deletes the row if it is
+-- unchanged, and hands the lock to the next waiters.
 CREATE OR REPLACE FUNCTION pawl.remove_entry(r pawl.request_v1, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -756,8 +805,9 @@ END $$;
 
 ---- Batches ---------------------------------------------------------------------------------------
 
--- Requests delete the expired rows of their own names. This deletes those of names that nobody uses
--- again, in 256 blocks of the table. A range of the index could have any number of dead rows.
+-- Deletes the expired rows of locks that nobody uses again; a request deletes only those of its own
+-- lock. Each call scans 256 blocks of the table, which limits its work. A range of the index would
+-- not, because it can have any number of dead rows.
 CREATE OR REPLACE FUNCTION pawl.sweep_v1() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' SET jit = off
@@ -798,8 +848,10 @@ EXCEPTION WHEN lock_not_available THEN
     RETURN false;
 END $$;
 
--- Rule 1. A name that stays busy must not delay the requests for other names, so this waits only
--- briefly. Returns the names that it has not locked, or NULL if it did not even have to wait.
+-- Takes the advisory locks on the names in a batch (rule 1). It waits only briefly, because one
+-- busy name must not delay the requests for other names. Returns the names that it could not lock.
+-- The result is an empty array if it got all locks after waiting, and NULL if it did not have to
+-- wait.
 CREATE OR REPLACE FUNCTION pawl.lock_names(requests pawl.request_v1[]) RETURNS bytea[]
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -824,12 +876,14 @@ BEGIN
     RETURN busy_names;
 END $$;
 
--- The reply is the line NOW_US EPOCH PROMOTED_TOKEN RECOVERY_LEFT_MS MUST_SWEEP, and one line for
--- each request. After the deadline no request runs, and only the first is sent. With must_flush,
--- the caller has to call pawl.flush() after the commit.
+-- Runs a batch of requests. The reply has the header line NOW_US EPOCH PROMOTED_TOKEN
+-- RECOVERY_LEFT_MS MUST_SWEEP, and then one line for each request. After deadline_us no request
+-- runs, and the reply has only the header. If must_flush is true, the caller has to call
+-- pawl.flush() after the commit.
 --
--- The table is often empty when it is analyzed, and the planner would then choose to scan it. The
--- lock timeout is below the default deadlock_timeout, so that an application's TRUNCATE wins.
+-- Sequential scans are disabled, because the table is often empty when it is analyzed, and the
+-- planner would then prefer them. lock_timeout is below the default deadlock_timeout, so that in a
+-- deadlock with an application's TRUNCATE, the batch fails and not the application.
 CREATE OR REPLACE FUNCTION pawl.run_batch(requests pawl.request_v1[], deadline_us bigint,
                                           client_epoch bigint, client_recovery_ms bigint,
                                           client_channel text,
@@ -934,9 +988,10 @@ BEGIN
         coalesce(must_sweep, 0)) || replies, E'\n');
 END $$;
 
--- The entry point of clients. It commits before it replies: a client that stopped reading a long
--- reply would otherwise keep the advisory locks, and block the other clients. A procedure that
--- commits cannot set its search_path, so every name in it has a schema.
+-- The procedure that clients call with each batch of requests. It commits before it replies: a
+-- client that stopped reading a long reply would otherwise keep the advisory locks, and block the
+-- other clients. A procedure that commits cannot set its search_path, so every name in it is
+-- qualified with a schema.
 CREATE OR REPLACE PROCEDURE pawl.run_v1(requests pawl.request_v1[], deadline_us bigint,
                                         epoch bigint, recovery_ms bigint, channel text,
                                         INOUT reply text)
@@ -961,7 +1016,8 @@ END $$;
 
 ---- The check for applications --------------------------------------------------------------------
 
--- Whether the rows ahead leave room for this one.
+-- Returns whether the row holds its lock: it is the first of its queue, or shares the lock with all
+-- rows ahead of it, as a reader or within a semaphore's limit.
 CREATE OR REPLACE FUNCTION pawl.is_at_front(e pawl.entry) RETURNS boolean
 LANGUAGE sql STABLE AS $$
     SELECT count(*) = 0
@@ -970,9 +1026,10 @@ LANGUAGE sql STABLE AS $$
     FROM pawl.entry WHERE name = e.name AND token >= e.min_token AND token < e.token
 $$;
 
--- Raises SQLSTATE PW001 unless the grant with this token still exists. Until the calling
--- transaction ends, the lock then passes to nobody else, even if it is released or expires.
--- The name includes the client's prefix.
+-- Applications call this inside a transaction that a lock protects. It raises SQLSTATE PW001 unless
+-- the lock is still held with this token. After a successful check, the lock passes to nobody else
+-- until the transaction ends, even if it is released or expires. The name includes the client's
+-- prefix.
 CREATE OR REPLACE FUNCTION pawl.assert_held(name bytea, token bigint) RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS $$
@@ -1007,7 +1064,8 @@ $$;
 
 ---- Administration --------------------------------------------------------------------------------
 
--- The next lock names that begin with a prefix, in hexadecimal.
+-- Returns one page of lock names for `pawl ls`, in hexadecimal: up to max_names that begin with
+-- `prefix` and sort after `after`.
 CREATE OR REPLACE FUNCTION pawl.names_v1(prefix bytea, after bytea, max_names integer)
 RETURNS SETOF text LANGUAGE sql STABLE SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS $$
@@ -1017,7 +1075,7 @@ SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS 
     WHERE substr(name, 1, length(prefix)) = prefix ORDER BY name
 $$;
 
--- What `pawl doctor` reports about the state. It changes nothing.
+-- Returns what `pawl doctor` reports about pawl.state and the token counter. It changes nothing.
 CREATE OR REPLACE FUNCTION pawl.status_v1(client_ms bigint, OUT longest_period bigint,
                                           OUT has_history boolean, OUT was_reset boolean,
                                           OUT lead_s bigint)
@@ -1030,9 +1088,10 @@ LANGUAGE sql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
     FROM pawl.state
 $$;
 
--- Makes all new tokens greater than token_offset, and ends a recovery period if forced. Returns
--- what is left of that period. The client reports any time left as a refusal, so the tokens then
--- stay as they are. It always commits a write, which `pawl doctor` times.
+-- Implements `pawl init`: makes all new tokens greater than token_offset, and with `force` ends the
+-- recovery period after a promotion. Returns the milliseconds that are left of that period. If any
+-- are left, the offset is not applied, and the client reports an error. The function always writes,
+-- so `pawl doctor` uses it to measure the time of a commit.
 CREATE OR REPLACE FUNCTION pawl.init_v1(token_offset bigint, force boolean, client_ms bigint)
 RETURNS bigint LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET lock_timeout = '900ms' AS $$

@@ -1,4 +1,5 @@
--- What `pawl doctor` reads from the statistics. A server may refuse this query.
+-- Reads the statistics on standbys, old snapshots and table bloat for `pawl doctor`. If the server
+-- refuses this query, those checks are skipped.
 SET LOCAL search_path = pg_catalog, pg_temp;
 SELECT
     (SELECT count(*) FROM pg_stat_replication) AS n_standbys,
