@@ -1,21 +1,28 @@
 /* pawl.h: a distributed lock whose lifetime follows the work it protects.
  *
  * This header has everything that an application needs to use locks. pawl_admin.h adds inspection,
- * administration and statistics. These rules apply to every function of both.
+ * administration and statistics. The rules below apply to the functions of both headers.
  *
- * Results. 0 is success, and a positive value is success with a remark. A negative value means that
- * the call did not succeed: `if (rc < 0)` covers every case in which a lock is not held, including
- * a busy lock. pawl_error_detail() explains it. Besides the results it lists, a function that takes
- * a client or a lock can return PAWL_EINVAL, PAWL_ENOMEM, PAWL_ECLOSED and PAWL_EFORKED. A function
- * that contacts the store can also return any store error. A ret_* argument is set only on success.
+ * Terms. The store is the system that keeps the locks, such as Redis. The store grants a lock for a
+ * limited time, the lease, so that the lock of a crashed process becomes free. While the
+ * application works, pawl's watchdog renews the lease in the background. A try is an acquire that
+ * does not wait for a busy lock.
+ *
+ * Results. 0 is success, and a positive value is success with extra information, such as
+ * PAWL_STILL_HELD. A negative value means that the call did not succeed: `if (rc < 0)` covers every
+ * case in which a lock is not held, including a busy lock. pawl_error_detail() explains a negative
+ * result. Besides the results it lists, a function that takes a client or a lock can return
+ * PAWL_EINVAL, PAWL_ENOMEM, PAWL_ECLOSED and PAWL_EFORKED. A function that contacts the store can
+ * also return any store error. A ret_* argument is set only on success.
  *
  * Options. Start each options struct with PAWL_SIZE, and set only what you need. Zero and NULL
  * select the default:
  *
  *     &(struct pawl_lock_options){ PAWL_SIZE, .lease_ms = 10000 }
  *
- * Time. Durations are milliseconds and their names end in _ms. A request without a timeout of its
- * own takes at most as long as a try (docs/urls.md), once a new client has connected.
+ * Time. Durations are milliseconds and their names end in _ms. A call that sends one request and
+ * has no timeout argument, such as pawl_lock_extend(), has the same time limit as a try: by default
+ * 8.5 s (docs/urls.md). On a new client, the time for the first connection may be added.
  *
  * Text. Lock names are compared as bytes, and the bindings use UTF-8. On Windows, pass all text in
  * UTF-8, not in the ANSI code page.
@@ -24,9 +31,10 @@
  * Calls are not interrupted by signals and are not async-signal-safe. Do not cancel a thread that
  * is inside a call. Callbacks must return normally: no exceptions and no longjmp().
  *
- * fork(). A child cannot use its parent's clients or locks. It must open its own client. The
- * library detects only a child whose creation ran the fork handlers, as fork() does. With TLS,
- * fork() waits up to 10 s until the threads of pawl have left OpenSSL.
+ * fork(). A child cannot use its parent's clients or locks, and must open its own client. Such a
+ * use returns PAWL_EFORKED, but only if the child was created by a call that runs the fork
+ * handlers, as fork() does. With TLS, fork() waits up to 10 s until the threads of pawl have left
+ * OpenSSL.
  *
  * Descriptors. Keep standard input, output and error open. Otherwise a connection can get one of
  * their descriptors, and the program's output would be sent to the store.
@@ -43,13 +51,14 @@
 extern "C" {
 #endif
 
-/* The build and all packages take their version from here. */
+/* The first number of PAWL_VERSION. The build and all packages read their version from these
+ * macros. */
 #define PAWL_VERSION_MAJOR 0
 /* The second number of PAWL_VERSION. */
 #define PAWL_VERSION_MINOR 1
 /* The third number of PAWL_VERSION. */
 #define PAWL_VERSION_PATCH 0
-/* The version of this header. pawl_version() returns that of the loaded library. */
+/* The version of this header. pawl_version() returns the version of the loaded library. */
 #define PAWL_VERSION "0.1.0"
 
 /**
@@ -64,13 +73,18 @@ const char *pawl_version(void);
 
 /* Groups results by how a caller should react. */
 enum pawl_class {
-    PAWL_CLASS_OK,            /* Success. */
-    PAWL_CLASS_USAGE,         /* A bug or a wrong setting. Retrying does not help. */
-    PAWL_CLASS_RETRYABLE,     /* The request was not executed and can be retried. */
-    PAWL_CLASS_UNAVAILABLE,   /* The store is unreachable. The request was not executed. */
-    PAWL_CLASS_DENIED,        /* Wrong credentials, permissions or address. It ends a wait. */
-    PAWL_CLASS_INDETERMINATE, /* The request may have been executed. pawl cleans up by itself. */
-    PAWL_CLASS_NOT_HELD       /* Nothing failed in the call, but the lock is not held. */
+    PAWL_CLASS_OK,          /* Success. */
+    PAWL_CLASS_USAGE,       /* A bug or a wrong setting. Retrying does not help. */
+    PAWL_CLASS_RETRYABLE,   /* The request was not executed and can be retried. */
+    PAWL_CLASS_UNAVAILABLE, /* The store is unreachable. The request was not executed. */
+    /* Wrong credentials, permissions or address. A waiting acquire fails at once and does not
+     * retry. */
+    PAWL_CLASS_DENIED,
+    /* The store may or may not have executed the request. If an acquire was granted after all, pawl
+     * releases the lock in the background. */
+    PAWL_CLASS_INDETERMINATE,
+    /* No request failed, but the lock is not held: for example, it is busy or was lost. */
+    PAWL_CLASS_NOT_HELD
 };
 
 /* All results, as X(name, number, class, message). Numbers never change after a release. */
@@ -162,10 +176,11 @@ int pawl_is_lost(int result);
 /**
  * Explain the last negative result on this thread.
  *
- * The text names the rejected value and the rule, or quotes the server. It never contains a secret.
- * It gives units, and calls an option by its meaning or its URL parameter, so that a binding can
- * show it unchanged. Do not parse it. Inside a completion callback it explains the result passed to
- * that callback.
+ * The text names the rejected value and the rule that it breaks, or quotes the server's error. It
+ * never contains a secret. It gives units, and refers to an option by its meaning or its URL
+ * parameter ("lease of 5 ms", not "lease_ms"), so that a binding for another language can show it
+ * unchanged. Do not parse it. Inside a completion callback it explains the result passed to that
+ * callback.
  *
  * @return A string valid until the next pawl call on this thread.
  * @note Thread-safe.
@@ -174,29 +189,34 @@ const char *pawl_error_detail(void);
 
 /* ==== Limits ==== */
 
-#define PAWL_NAME_MAX 512               /* Bytes in a lock name, including the prefix. */
-#define PAWL_LABEL_MAX 96               /* Bytes in an owner's label. */
-#define PAWL_LIMIT_MAX 10000            /* Holders of a semaphore. */
-#define PAWL_WAITERS_MAX 100000         /* Waiters for one lock in one client. */
-#define PAWL_FIFO_WAITERS 16            /* Of those, in the store's queue of a mutex. */
-#define PAWL_LEASE_MIN_MS 100           /* Ordinary scheduling delays would end a shorter lease. */
-#define PAWL_LEASE_MAX_MS 3600000       /* 1 hour. */
-#define PAWL_WAIT_MAX_MS 604800000      /* 7 days. */
-#define PAWL_MAX_HOLD_MAX_MS 2592000000 /* 30 days. */
+#define PAWL_NAME_MAX 512       /* Maximum bytes in a lock name, including the prefix. */
+#define PAWL_LABEL_MAX 96       /* Maximum bytes in an owner's label. */
+#define PAWL_LIMIT_MAX 10000    /* Maximum number of holders of a semaphore. */
+#define PAWL_WAITERS_MAX 100000 /* Maximum number of waiters for one lock in one client. */
+/* How many waiters for one exclusive lock a client puts into the store's wait queue. Further
+ * waiters wait inside the client, where they cause no load on the store. */
+#define PAWL_FIFO_WAITERS 16
+/* The shortest lease. With a shorter one, ordinary scheduling delays would make renewals late. */
+#define PAWL_LEASE_MIN_MS 100
+#define PAWL_LEASE_MAX_MS 3600000       /* The longest lease: 1 hour. */
+#define PAWL_WAIT_MAX_MS 604800000      /* The longest finite wait timeout: 7 days. */
+#define PAWL_MAX_HOLD_MAX_MS 2592000000 /* The largest finite max_hold_ms: 30 days. */
 
 #define PAWL_FOREVER (-1)   /* For wait_ms: no timeout. */
 #define PAWL_NO_WAIT (-2)   /* For wait_ms: try once. For release_timeout_ms: do not wait. */
 #define PAWL_UNLIMITED (-1) /* For max_hold_ms: no maximum hold time. */
 #define PAWL_NO_GRACE (-2)  /* For grace_ms: end the lock right at the maximum hold time. */
 
-/* The sizes of the options structs that a program was compiled with. They let later versions append
- * members. A binding sets only the size of the struct that it passes. */
+/* The sizes of the options structs in the header that a program was compiled with. They tell a
+ * later library, whose structs may have more members, how many bytes it may read. C programs set
+ * them with PAWL_SIZE. A binding needs to set only the size of the struct that it passes. */
 struct pawl_size {
     uint32_t client_options; /* sizeof(struct pawl_client_options) */
     uint32_t lock_options;   /* sizeof(struct pawl_lock_options) */
 };
 
-/* The first initializer of both options structs. */
+/* Sets the size member. Write it first in the initializer of struct pawl_client_options or struct
+ * pawl_lock_options. */
 #define PAWL_SIZE .size = { sizeof(struct pawl_client_options), sizeof(struct pawl_lock_options) }
 
 /* ==== Client ==== */
@@ -219,20 +239,23 @@ enum pawl_log_level { PAWL_LOG_ERROR = 1, PAWL_LOG_WARN, PAWL_LOG_INFO, PAWL_LOG
 enum pawl_log_kind {
     PAWL_LOG_KIND_STORE = 1,           /* The store's connections, replies or configuration. */
     PAWL_LOG_KIND_CONNECTED,           /* The store became usable. */
-    PAWL_LOG_KIND_CREDENTIALS,         /* A password could not be renewed. */
-    PAWL_LOG_KIND_LINES_DROPPED,       /* The log callback fell behind. */
-    PAWL_LOG_KIND_LEASE_SHORTENED,     /* A lease was shortened to the recovery period. */
+    PAWL_LOG_KIND_CREDENTIALS,         /* The credentials callback supplied no password. */
+    PAWL_LOG_KIND_LINES_DROPPED,       /* Lines were dropped: the log callback is too slow. */
+    PAWL_LOG_KIND_LEASE_SHORTENED,     /* A lease was cut to the URL's recovery_period. */
     PAWL_LOG_KIND_RENEWAL,             /* A renewal succeeded, came late or failed. */
-    PAWL_LOG_KIND_LOCK_LOST,           /* A lock ended before its release. */
-    PAWL_LOG_KIND_RELEASE_UNCONFIRMED, /* pawl stopped retrying a release. */
-    PAWL_LOG_KIND_LEFT_TO_EXPIRE,      /* A lock was still held when its client was closed. */
+    PAWL_LOG_KIND_LOCK_LOST,           /* A lock was lost before its holder released it. */
+    PAWL_LOG_KIND_RELEASE_UNCONFIRMED, /* pawl stopped retrying a release that kept failing. */
+    PAWL_LOG_KIND_LEFT_TO_EXPIRE,      /* pawl_client_detach() left a held lock to expire. */
     PAWL_LOG_KIND_MAX_HOLD_NEAR,       /* A lock has used two thirds of its max_hold_ms. */
-    PAWL_LOG_KIND_MAX_HOLD_LOST,       /* Replaces LOCK_LOST if max_hold_ms ended the lock. */
+    /* A lock was lost because it was held beyond max_hold_ms. Such a loss is not also logged as
+     * PAWL_LOG_KIND_LOCK_LOST. */
+    PAWL_LOG_KIND_MAX_HOLD_LOST,
 };
 
 /* Receives one log line, without a newline and without secrets, on pawl's log thread. The line is
- * valid until the callback returns. A slow callback delays only pawl_client_close(), which it must
- * not call. If it falls far behind, lines are dropped and a warning gives their number. */
+ * valid until the callback returns. A slow callback does not delay locks or renewals, but
+ * pawl_client_close() waits for it, so the callback must not call that function. If the callback
+ * falls far behind, lines are dropped and a warning gives their number. */
 typedef void (*pawl_log_cb)(void *arg, enum pawl_log_level level, enum pawl_log_kind kind,
                             const char *line);
 
@@ -242,12 +265,13 @@ struct pawl_credentials;
  * To report a failure, it returns without that call. pawl then keeps the previous password, logs a
  * warning and retries within 5 s.
  *
- * It is first called right after pawl_client_open(), and again when half of the password's
- * remaining validity has passed or a server has rejected it. Open connections then authenticate
- * again.
+ * pawl first calls the callback right after pawl_client_open(). It calls it again when half of the
+ * password's remaining validity has passed, or when a server has rejected the password. Open
+ * connections then authenticate again.
  *
- * Calls run one at a time on a helper thread, and may block: that delays only the first connection
- * and pawl_client_close(), after which there are no calls. It must not use its own client. */
+ * Calls run one at a time on a helper thread, and may block. Only the first connection and
+ * pawl_client_close() wait for a call, and there are no calls after the close. The callback must
+ * not use the client that it belongs to. */
 typedef void (*pawl_credentials_cb)(void *arg, struct pawl_credentials *credentials);
 
 /**
@@ -255,7 +279,7 @@ typedef void (*pawl_credentials_cb)(void *arg, struct pawl_credentials *credenti
  *
  * @param credentials The callback's argument. Valid until the callback returns.
  * @param username    NULL for the user of the options or the URL, "" for the default user. Copied.
- * @param password    Of any length. Copied.
+ * @param password    The password or access token, of any length. Copied.
  * @param valid_ms    Time until the password expires. With 0 (unknown), the callback is called
  *                    once a minute.
  * @retval PAWL_OK     The values are copied.
@@ -270,55 +294,67 @@ int pawl_credentials_set(struct pawl_credentials *credentials, const char *usern
 /* Every valid client flag. */
 #define PAWL_CLIENT_FLAGS_ALL PAWL_TLS_INSECURE
 
-/* A member that is set overrides the same setting in the URL. The exception is prefix: if both set
- * it, they must agree, or clients that should exclude each other would use different locks. */
+/* Options for pawl_client_open(). A member that is set overrides the same setting in the URL. The
+ * exception is prefix: if both the URL and the options set it, the values must be equal. Choosing
+ * one silently could make clients that should exclude each other use different locks. */
 struct pawl_client_options {
-    struct pawl_size size; /* PAWL_SIZE */
+    struct pawl_size size; /* Initialize it with PAWL_SIZE. */
 
-    /* Shown to operators. Up to 32 bytes of printable ASCII, no spaces. Default: program name. */
+    /* The client's name, by which operators can recognize its connections on the server. Up to 32
+     * bytes of printable ASCII, no spaces. Default: the name of the program. */
     const char *name;
     /* Prepended to every lock name. Up to 256 bytes without braces or control characters, not
      * starting with "pawl:" or "~". Clients that share locks must use the same prefix. */
     const char *prefix;
 
-    const char *username;      /* "" selects the server's default user. */
-    const char *password;      /* The copy is wiped at close. */
+    const char *username; /* "" selects the server's default user. */
+    /* pawl wipes its copy once the client is closed and all of its lock handles are freed. */
+    const char *password;
     const char *password_env;  /* Environment variable with the password. Read once, at open. */
-    const char *password_file; /* Its first line is the password. Read again every 2 s. */
-    pawl_credentials_cb credentials; /* Instead of those three. Not with ZooKeeper. */
-    void *credentials_arg;           /* Passed to credentials. */
+    const char *password_file; /* File whose first line is the password. Read again every 2 s. */
+    /* Callback that supplies the password. Set at most one of password, password_env, password_file
+     * and credentials. The callback is not supported with ZooKeeper. */
+    pawl_credentials_cb credentials;
+    void *credentials_arg; /* Passed to the credentials callback. */
 
-    /* TLS settings. Each requires verified TLS: a server address that does not allow TLS is refused
-     * with PAWL_EURL. The PEM files are read again at each connect. */
-    const char *ca_file;     /* Default: the system's trust store. */
+    /* PEM file with the CA certificates to trust. Default: the system's trust store.
+     *
+     * Setting ca_file, cert_file, key_file or server_name requires verified TLS: a server address
+     * that does not allow TLS is refused with PAWL_EURL. The PEM files are read again for each new
+     * connection. */
+    const char *ca_file;
     const char *cert_file;   /* Client certificate. Needs key_file. */
     const char *key_file;    /* Private key of the client certificate. */
     const char *server_name; /* Name expected in the server's certificate. Default: the host. */
 
-    unsigned flags;  /* PAWL_TLS_INSECURE */
+    unsigned flags;  /* 0 or PAWL_TLS_INSECURE. */
     int log_level;   /* Most verbose level to log. Default PAWL_LOG_WARN. */
     pawl_log_cb log; /* NULL disables logging. */
-    void *log_arg;   /* Passed to log. */
+    void *log_arg;   /* Passed to the log callback. */
 
-    /* DNS, TCP, TLS and authentication together. After an attempt has timed out, the server may
-     * only be slow, so the next one allows command_timeout_ms for each reply. 100 to 60000, default
-     * 2000. */
+    /* Time limit for one connection attempt: DNS, TCP, TLS and authentication together. 100 to
+     * 60000, default 2000. After an attempt has timed out, the next attempt allows at least
+     * command_timeout_ms for each reply, so that a server that is merely slow can be reached. */
     int64_t connect_timeout_ms;
-    /* A connection that does not reply in this time is replaced. It also limits the delay before a
-     * reconnect or a renewal is retried. 50 to 60000. Keep it below a third of the shortest lease,
-     * so that there is time for that retry. The default is 4500. While the client holds only leases
-     * below 9000, it is half of the longest, but at least 1000. */
+    /* Time limit for a reply. If it passes, the client replaces the connection. The backoff before
+     * a reconnect or a repeated renewal never exceeds this time either. 50 to 60000. Keep it below
+     * a third of the shortest lease, so that a renewal without a reply can be retried before the
+     * lease ends.
+     *
+     * The default is 4500. While all leases that the client holds are below 9000, the default drops
+     * to half of the longest lease, but not below 1000. */
     int64_t command_timeout_ms;
-    /* How long a release waits for confirmation. Up to 60000, or PAWL_NO_WAIT. Default 4500, or
-     * command_timeout_ms if that is longer. With the default, a release stops waiting once the
-     * store is known to have been down for 1 s. */
+    /* How long a release waits for the store's confirmation. Up to 60000, or PAWL_NO_WAIT. Default
+     * 4500, or command_timeout_ms if that is longer. With the default, or a value up to 5000, a
+     * release stops waiting once the store is known to have been down for 1 s. */
     int64_t release_timeout_ms;
 
-    /* Defaults for the lock options of the same names. Ranges: struct pawl_lock_options. */
-    int64_t lease_ms;    /* Default 30000. */
-    int64_t wait_ms;     /* Default 5000. */
-    int64_t max_hold_ms; /* Default 180000. */
-    int64_t grace_ms;    /* Default 5000. */
+    /* The next four members apply to every acquire that leaves the member of the same name in
+     * struct pawl_lock_options at 0. That struct documents their meanings and ranges. */
+    int64_t lease_ms;    /* The lease. Default 30000. */
+    int64_t wait_ms;     /* The wait timeout. Default 5000. */
+    int64_t max_hold_ms; /* The maximum hold time. Default 180000. */
+    int64_t grace_ms;    /* The grace period after the maximum hold time. Default 5000. */
 };
 
 /**
@@ -340,8 +376,9 @@ struct pawl_client_options {
 int pawl_client_open(const char *url, const struct pawl_client_options *opts,
                      struct pawl_client **ret_client);
 
-/* Remove the passwords and copy the rest as it is, to pass the URL to another process. The result
- * is not for logs: a user name without a password, as in redis://word@host, may be a password. */
+/* Flag for pawl_url_redact(): remove the passwords and copy the rest unchanged, so that the URL can
+ * be passed to another process. Do not log the result. It keeps the user name, and the word in
+ * redis://word@host, for example, may have been meant as a password. */
 #define PAWL_REDACT_REMOVE 0x1u
 
 /**
@@ -353,7 +390,7 @@ int pawl_client_open(const char *url, const struct pawl_client_options *opts,
  * @param[out] buf Receives a string, truncated to fit. Must not overlap url.
  * @param size     Size of buf in bytes, at least 1.
  * @return PAWL_OK, PAWL_EURL or PAWL_ENOMEM. In all three cases buf is set.
- * @note Thread-safe. Does not change pawl_error_detail().
+ * @note Thread-safe. A successful call does not change pawl_error_detail().
  */
 int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size);
 
@@ -361,26 +398,27 @@ int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size);
  * Wait until the client is connected and authenticated.
  *
  * @param wait_ms 0 to PAWL_WAIT_MAX_MS. With 0 the call reports the current state.
- * @return PAWL_OK, or the reason why the store is not usable. PAWL_EVERSION and an error of
- *         PAWL_CLASS_DENIED are returned at once, any other after wait_ms.
+ * @return PAWL_OK, or the reason why the store is not usable. PAWL_EVERSION and the errors of
+ *         PAWL_CLASS_DENIED are returned at once. After any other error the call keeps waiting
+ *         until wait_ms has passed.
  * @note Thread-safe.
  */
 int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 
-/* Waiters get the lock in order of arrival, while each client has at most PAWL_FIFO_WAITERS of
- * them. Beyond that, each client keeps its own order, and the clients take turns. While waiters
- * keep timing out or being canceled, newer ones can overtake older ones, but not for ever:
- * docs/overload.md. */
+/* Capability: waiters get the lock in order of arrival, as long as each client has at most
+ * PAWL_FIFO_WAITERS of them. With more, the order holds only among the waiters of one client, and
+ * the lock alternates between the clients. While waiters keep timing out or being canceled, newer
+ * waiters can overtake older ones, but no waiter starves. See docs/overload.md. */
 #define PAWL_CAP_FIFO 0x001u
-#define PAWL_CAP_SHARED 0x002u       /* PAWL_MODE_SHARED */
-#define PAWL_CAP_SEMAPHORE 0x004u    /* PAWL_MODE_SEMAPHORE */
-#define PAWL_CAP_MIN_HOLD 0x008u     /* min_hold_ms */
+#define PAWL_CAP_SHARED 0x002u       /* The store supports PAWL_MODE_SHARED. */
+#define PAWL_CAP_SEMAPHORE 0x004u    /* The store supports PAWL_MODE_SEMAPHORE. */
+#define PAWL_CAP_MIN_HOLD 0x008u     /* The store supports the lock option min_hold_ms. */
 #define PAWL_CAP_SHARED_OWNER 0x010u /* An owner can re-enter a lock through another client. */
-#define PAWL_CAP_DETACH 0x020u       /* pawl_release_detached() */
-#define PAWL_CAP_EXTEND 0x040u       /* pawl_lock_extend() */
-#define PAWL_CAP_ASSERT_HELD 0x080u  /* pawl_lock_assert_sql() */
-/* A try (PAWL_NO_WAIT) gets a free lock as quickly as an acquire that may wait. On other stores, a
- * try first reads the wait queue, which takes one more request. */
+#define PAWL_CAP_DETACH 0x020u       /* The store supports pawl_release_detached(). */
+#define PAWL_CAP_EXTEND 0x040u       /* The store supports pawl_lock_extend(). */
+#define PAWL_CAP_ASSERT_HELD 0x080u  /* The store supports pawl_lock_assert_sql(). */
+/* Capability: a try (PAWL_NO_WAIT) gets a free lock as quickly as an acquire that may wait. On a
+ * store without this capability, a try first reads the wait queue, which takes one more request. */
 #define PAWL_CAP_FAST_TRY 0x100u
 
 /**
@@ -396,11 +434,13 @@ unsigned pawl_client_capabilities(const struct pawl_client *client);
 /**
  * Release all locks of a client, stop its threads and free it.
  *
- * The call waits for the releases until the store has confirmed none for release_timeout_ms.
- * With the default timeout, it waits only 1.8 s for a store that is known to be down.
- * Pending acquires end with PAWL_ECLOSED, and undispatched completions run inside this call. Lock
- * handles still need pawl_lock_free(); until then they report PAWL_ECLOSED. In a forked child the
- * call does nothing.
+ * The call waits for as long as the store keeps confirming releases, and gives up when
+ * release_timeout_ms passes without a confirmation. With the default timeout, it waits only 1.8 s
+ * for a store that is known to be down.
+ *
+ * Pending acquires end with PAWL_ECLOSED, and completion callbacks that have not been dispatched
+ * run inside this call. Lock handles still need pawl_lock_free(); until then they report
+ * PAWL_ECLOSED. In a forked child the call does nothing.
  *
  * @param client May be NULL.
  * @note No thread may start another call with this client. Do not call it from a callback.
@@ -410,9 +450,10 @@ void pawl_client_close(struct pawl_client *client);
 /**
  * Close a client, but leave the locks that it still holds to expire.
  *
- * Use it at shutdown if work may still be running under a lock. Each such lock is logged by name,
- * is no longer renewed, and excludes others for at least pawl_lock_remaining_ms(). In all other
- * ways this is pawl_client_close(): releases that have already started are completed.
+ * Use it at shutdown if work may still be running under a lock, because a release would let another
+ * process start too early. Each held lock is logged by name, is no longer renewed, and excludes
+ * other owners for at least pawl_lock_remaining_ms(). In all other ways the call behaves like
+ * pawl_client_close(): releases that have already started are completed.
  *
  * @param client May be NULL.
  * @note No thread may start another call with this client. Do not call it from a callback.
@@ -432,8 +473,10 @@ pawl_fd pawl_client_fd(const struct pawl_client *client);
 /**
  * Run pending completion callbacks on this thread. If there are none, wait for one.
  *
- * A late call delays only completions, never renewals. A nested call does nothing. While it waits,
- * the call may do the client's network I/O, which is faster than polling pawl_client_fd().
+ * Completion callbacks receive the results of asynchronous calls. Leases are renewed even if the
+ * application calls this function late. A call from one of the client's own completion callbacks
+ * does nothing. While it waits, the call may do the client's network I/O, which is faster than
+ * polling pawl_client_fd().
  *
  * @param wait_ms 0 to PAWL_WAIT_MAX_MS, or PAWL_FOREVER. With 0 the call does not wait.
  * @return The number of callbacks that ran, or an error. It is 0 after the timeout, after
@@ -447,8 +490,9 @@ int pawl_client_dispatch(struct pawl_client *client, int64_t wait_ms);
 /**
  * End the wait of a thread in pawl_client_dispatch().
  *
- * If no thread is waiting, the next call with a nonzero wait_ms returns without waiting. Several
- * wakeups before that call count as one. They do not make pawl_client_fd() readable.
+ * If no thread is waiting, the next pawl_client_dispatch() with a nonzero wait_ms returns without
+ * waiting. Several wakeups before that dispatch count as one. A wakeup does not make
+ * pawl_client_fd() readable.
  *
  * @return PAWL_OK, or an error.
  * @note Thread-safe. It may be called from a callback.
@@ -458,9 +502,11 @@ int pawl_client_wake(struct pawl_client *client);
 /* ==== Owner ====
  *
  * An owner is the identity that holds a lock. Create one per request and pass it down the call
- * chain. The same owner can acquire a lock again from any thread. Its last release frees the lock.
+ * chain. An owner that holds a lock can acquire it again from any thread, which is called re-entry.
+ * The lock becomes free when the owner has released it as often as it has acquired it.
  */
 
+/* Maximum length of the result of pawl_owner_text(), without the NUL. */
 #define PAWL_OWNER_TEXT_MAX (32 + 1 + PAWL_LABEL_MAX)
 
 /**
@@ -504,15 +550,20 @@ void pawl_owner_free(struct pawl_owner *owner);
 
 /* ==== Lock ====
  *
- * Each successful acquire adds one hold to the lock and returns a handle for that hold.
+ * Each successful acquire adds one hold to the lock and returns a handle for that hold. An owner
+ * that acquires the same lock again (a re-entry) has several holds, and must release each one.
  *
- * A re-entry through the same client normally sends no request, and neither does its release. It
- * gets the lease of the outer handle, so it does not notice a deleted or revoked lock before the
- * next renewal. It asks the store if it has another mode or a longer lease, if either handle has a
- * minimum hold time or PAWL_NO_RENEW, or if the lock is unconfirmed, expiring or failing to renew.
+ * A re-entry through the same client normally sends no request, and neither does its release. The
+ * new handle shares the lease of the owner's earlier handle. If the lock was deleted or revoked in
+ * the store, such a re-entry therefore still succeeds until the next renewal.
+ *
+ * A re-entry does send a request if it has another mode or a longer lease than the earlier handle,
+ * if either handle has a minimum hold time or PAWL_NO_RENEW, or if the lock is unconfirmed,
+ * expiring or failing to renew.
  */
 
-/* AT_RISK and RECOVERED can alternate. EXPIRING and LOST occur at most once, in this order. */
+/* What can happen to a held lock, as reported to its event callback. AT_RISK and RECOVERED can
+ * alternate. EXPIRING and LOST each occur at most once, and EXPIRING never follows LOST. */
 enum pawl_event {
     PAWL_EVENT_AT_RISK,   /* Renewals fail and the lease ends soon. The result is the error. */
     PAWL_EVENT_RECOVERED, /* A renewal succeeded after AT_RISK. The result is PAWL_OK. */
@@ -526,50 +577,62 @@ enum pawl_event {
  * Signals are blocked on that thread: unblock them in a child process before exec. */
 typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event event, int result);
 
-/* Lock flag: disable the watchdog. The lock ends with its lease. */
+/* Lock flag: disable automatic renewal (the watchdog). The lock expires when its lease ends. */
 #define PAWL_NO_RENEW 1u
 /* Every valid lock flag. */
 #define PAWL_LOCK_FLAGS_ALL PAWL_NO_RENEW
 
-/* In every mode, each owner that holds the lock has its own lease and token, and all waiters share
- * one FIFO queue. Re-entry never waits, keeps the token and uses no further permit.
+/* How many owners can hold a lock at once. In every mode, each owner that holds the lock has its
+ * own lease and fencing token, and all waiters share one FIFO queue. An owner that acquires the
+ * lock again never waits, keeps its token and uses no further permit of a semaphore.
  *
- * To downgrade, the exclusive holder re-enters in shared mode and then releases its exclusive
- * holds. The reverse gives PAWL_EUPGRADE. While a name is held, it is either a semaphore with one
- * limit or an exclusive or shared lock: any other request gives PAWL_EMODE. See docs/modes/. */
+ * To downgrade, the exclusive holder acquires the lock again in shared mode, and then releases its
+ * exclusive holds. An upgrade from shared to exclusive fails with PAWL_EUPGRADE.
+ *
+ * While a name is held as a semaphore, a request with another mode or limit fails with PAWL_EMODE.
+ * So does a semaphore request for a name that is held in another mode. See docs/modes/. */
 enum pawl_mode {
-    PAWL_MODE_EXCLUSIVE, /* One owner. */
+    PAWL_MODE_EXCLUSIVE, /* One owner at a time, like a mutex. */
     PAWL_MODE_SHARED,    /* Any number of owners, but no exclusive one. Needs PAWL_CAP_SHARED. */
     PAWL_MODE_SEMAPHORE  /* Up to `limit` owners. Needs PAWL_CAP_SEMAPHORE. */
 };
 
-/* A duration of 0 selects the client's default. A default gives way to a member that is set: a long
- * lease raises the default maximum hold time, and a short maximum hold time lowers the lease. */
+/* Options for one acquire. A duration of 0 selects the client's default. The lease must not exceed
+ * the maximum hold time, so if only one of the two is set, the default of the other is adjusted: a
+ * long lease_ms raises the maximum hold time, and a short max_hold_ms lowers the lease. */
 struct pawl_lock_options {
-    struct pawl_size size; /* PAWL_SIZE */
-    /* Copied. NULL selects a new owner, which cannot re-enter any lock. */
+    struct pawl_size size; /* Initialize it with PAWL_SIZE. */
+    /* The identity that will hold the lock. Copied. NULL creates a new owner for this acquire,
+     * which then waits even if the same thread already holds the lock. */
     const struct pawl_owner *owner;
-    /* PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS. The watchdog renews it every lease_ms / 3. */
+    /* The lease: how long the store keeps the lock without a renewal, for example after a crash.
+     * PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS. The watchdog renews it every lease_ms / 3. */
     int64_t lease_ms;
-    /* Wait timeout: up to PAWL_WAIT_MAX_MS, PAWL_NO_WAIT to try once, or PAWL_FOREVER. It limits
-     * only the time in the queue. Every acquire makes one full attempt, so by default a call can
-     * take 8.5 s if the store is silent. Once a known outage has lasted 4 s, a try fails at once,
-     * and a wait ends at its timeout (docs/urls.md). */
+    /* How long to wait for a busy lock: up to PAWL_WAIT_MAX_MS, PAWL_NO_WAIT to try once, or
+     * PAWL_FOREVER.
+     *
+     * This timeout limits only the time in the queue. Every acquire makes one full attempt, so by
+     * default a call can take 8.5 s if the store does not reply. Once the store is known to have
+     * been down for 4 s, PAWL_NO_WAIT fails at once, and a wait ends at its timeout
+     * (docs/urls.md). */
     int64_t wait_ms;
-    /* lease_ms to PAWL_MAX_HOLD_MAX_MS, or PAWL_UNLIMITED. After this time the holder gets
-     * PAWL_EVENT_EXPIRING. A warning is logged after two thirds of it. */
+    /* The maximum hold time, which stops hung work from keeping the lock for ever: lease_ms to
+     * PAWL_MAX_HOLD_MAX_MS, or PAWL_UNLIMITED. After this time renewal stops, and the holder gets
+     * PAWL_EVENT_EXPIRING. A warning is logged after two thirds of the time. */
     int64_t max_hold_ms;
-    /* Time from PAWL_EVENT_EXPIRING to the forced release: up to 60000, or PAWL_NO_GRACE. It is
-     * capped at lease_ms / 3. */
+    /* The grace period: how long the holder has to stop its work after PAWL_EVENT_EXPIRING, before
+     * pawl releases the lock. Up to 60000, or PAWL_NO_GRACE. It is capped at lease_ms / 3. */
     int64_t grace_ms;
-    unsigned flags;         /* PAWL_NO_RENEW */
-    pawl_event_cb on_event; /* May be NULL. */
+    unsigned flags;         /* 0 or PAWL_NO_RENEW. */
+    pawl_event_cb on_event; /* Receives the lock's events, such as its loss. May be NULL. */
     void *on_event_arg;     /* Passed to on_event. */
     enum pawl_mode mode;    /* Default PAWL_MODE_EXCLUSIVE. */
     int limit;              /* With PAWL_MODE_SEMAPHORE, 1 to PAWL_LIMIT_MAX. Otherwise 0. */
-    /* The lock stays taken for this long after the grant, even if it is released earlier. Its
-     * owner cannot re-enter it then. A holder that crashes keeps it only for its lease. 0 to
-     * PAWL_MAX_HOLD_MAX_MS. A value above 0 needs PAWL_CAP_MIN_HOLD. */
+    /* The minimum hold time: the lock stays taken for this long after the grant, even if it is
+     * released earlier. Use it to keep a short scheduled job from running twice. After the release,
+     * the former owner has to wait like any other. If the holder crashes instead of releasing, the
+     * lock ends with its lease. 0 to PAWL_MAX_HOLD_MAX_MS. A value above 0 needs
+     * PAWL_CAP_MIN_HOLD. */
     int64_t min_hold_ms;
 };
 
@@ -579,7 +642,8 @@ struct pawl_lock_options {
  * Temporary errors are retried until the wait timeout. If the store is still failing then, the call
  * returns that error: an outage is never reported as a busy lock.
  *
- * The lock starts with its full lease, less the time since the request that proves the grant.
+ * A long wait does not use up the lease. The lease counts from when pawl sent the request by which
+ * the store granted or confirmed the lock.
  *
  * @param name          Lock name: 1 to PAWL_NAME_MAX bytes with the client's prefix, not starting
  *                      with "pawl:". Copied.
@@ -596,14 +660,15 @@ struct pawl_lock_options {
  * @retval PAWL_EUPGRADE       The request is exclusive, and the owner has only shared holds.
  * @retval PAWL_EQUEUEFULL     This client has PAWL_WAITERS_MAX waiters for the lock, or the
  *                             store's queue is full.
- * @retval PAWL_EINDETERMINATE No reply came in time. pawl releases a possible grant by itself.
+ * @retval PAWL_EINDETERMINATE No reply came in time. If the store has granted the lock, pawl
+ *                             releases it in the background.
  * @note Thread-safe. Protocol: docs/protocol.md, "Acquire".
  */
 int pawl_lock_acquire(struct pawl_client *client, const char *name,
                       const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 
 /**
- * Release this hold and wait up to release_timeout_ms for confirmation.
+ * Release the hold of this handle, and wait up to release_timeout_ms for the store to confirm.
  *
  * After a store error the release is retried in the background. The handle stays valid until
  * pawl_lock_free().
@@ -630,13 +695,14 @@ void pawl_lock_free(struct pawl_lock *lock);
 /**
  * Check whether the lock is still held, without contacting the store.
  *
- * The process can be paused right after the check. Only a resource that checks the fencing token is
- * safe against that.
+ * The process can be paused right after the check, and lose the lock before it continues. Only a
+ * resource that checks the fencing token is safe against such a pause.
  *
  * @retval PAWL_OK           The lock is held.
  * @retval PAWL_EXPIRING     The lock is held, but the maximum hold time is reached: stop working.
- * @retval PAWL_EUNCONFIRMED The lock may have ended early, for example in a clock jump, and is
- *                           being revalidated. pawl_error_detail() has the reason.
+ * @retval PAWL_EUNCONFIRMED The lock may have ended early, for example because a clock jumped. pawl
+ *                           is renewing it to find out, so check again soon. pawl_error_detail()
+ *                           has the reason.
  * @retval PAWL_ENOTHELD     This handle was released.
  * @retval PAWL_ELOST_*      The lock is lost. This is final.
  * @note Thread-safe. Guarantee: docs/guarantees.md.
@@ -652,10 +718,10 @@ int pawl_lock_check(struct pawl_lock *lock);
 int64_t pawl_lock_remaining_ms(struct pawl_lock *lock);
 
 /**
- * Get the effective lease of a handle.
+ * Get the length of the lease that is in effect for a handle.
  *
- * A store may round or cap the requested lease, and a re-entry may get the longer lease of the
- * outer handle. pawl_lock_extend() changes it.
+ * It can differ from the requested lease_ms. A store may round or cap the lease, a re-entry may get
+ * the longer lease of the owner's earlier handle, and pawl_lock_extend() sets a new length.
  *
  * @return Milliseconds.
  * @note Thread-safe.
@@ -671,10 +737,11 @@ int64_t pawl_lock_lease_ms(const struct pawl_lock *lock);
 int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock);
 
 /**
- * Get the maximum hold time that applies to a lock, for a message about it.
+ * Get the maximum hold time that applies to a lock, for example to show it in an error message.
  *
- * A re-entry has the limit of the outer handle. If that is in another client, this is what was left
- * of it at the re-entry. A multi-key lock has the shortest limit of its names.
+ * A re-entry does not restart the maximum hold time: it has the limit of the owner's first acquire.
+ * If that acquire was made through another client, the result is the time that was left at the
+ * re-entry. A multi-key lock has the shortest limit of its names.
  *
  * @return Milliseconds, PAWL_UNLIMITED, or 0 if lock is NULL.
  * @note Thread-safe.
@@ -684,9 +751,10 @@ int64_t pawl_lock_max_hold_ms(const struct pawl_lock *lock);
 /**
  * Get the fencing token.
  *
- * Every new grant of a lock has a larger token. Re-entry keeps the token. A reader's token lies
- * between those of the writers before and after it. Readers and semaphore holders run concurrently,
- * so a larger token among them does not show that another holder is stale.
+ * Every new grant of a lock has a larger token, so a resource can use the token to reject a holder
+ * that has lost the lock. Re-entry keeps the token. A reader's token lies between the tokens of the
+ * writers before and after it. Readers and semaphore holders run concurrently, so a larger token
+ * among them does not show that another holder is stale.
  *
  * @return A number from 1 to 2^53 - 1.
  * @note Thread-safe. Guarantee: docs/guarantees.md.
@@ -694,10 +762,10 @@ int64_t pawl_lock_max_hold_ms(const struct pawl_lock *lock);
 uint64_t pawl_lock_token(const struct pawl_lock *lock);
 
 /**
- * Get the number of holds that the owner has on this lock.
+ * Get the owner's re-entry count: how many of its acquires of this lock are not yet released.
  *
- * @return The holds of this client, plus those of other clients as the store last reported them.
- *         Re-entries of another client that sent no request are not included.
+ * @return The owner's holds in this client, plus its holds in other clients as the store last
+ *         reported them. Re-entries that another client made without a request are not included.
  * @note Thread-safe.
  */
 int pawl_lock_hold_count(const struct pawl_lock *lock);
@@ -747,15 +815,16 @@ int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
 #define PAWL_DETACHED_SIZE 2048 /* Buffer size for pawl_lock_detach(). */
 
 /**
- * Free a handle and leave its hold in the store.
+ * Free a handle without releasing its lock.
  *
- * Renewal stops. Unless it is released, the hold remains for at least pawl_lock_remaining_ms().
- * Without text the call cannot fail. With any result but PAWL_OK the handle stays valid.
+ * Renewal stops, and the handle's hold stays in the store for at least pawl_lock_remaining_ms(),
+ * unless it is released with pawl_release_detached(). If text is NULL, the call cannot fail. With
+ * any result but PAWL_OK the handle stays valid.
  *
- * @param[out] text NULL, or receives one opaque line for pawl_release_detached(). Do not log it.
- *                  Requires PAWL_CAP_DETACH, and that this client has no other handle with the
- *                  same name and owner. It also fails if the hold is shared with a re-entry that
- *                  was detached without text.
+ * @param[out] text NULL, or receives one opaque line with which pawl_release_detached() can release
+ *                  the hold. It is a secret: do not log it. Requires PAWL_CAP_DETACH, and that this
+ *                  client has no other handle with the same name and owner. The call also fails if
+ *                  the hold is shared with a re-entry that was detached without text.
  * @param size      Size of text in bytes, at least PAWL_DETACHED_SIZE.
  * @retval PAWL_OK       The handle was freed.
  * @retval PAWL_ENOTSUP  A requirement for text is not met, or this is a multi-key lock.
@@ -766,10 +835,10 @@ int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
 int pawl_lock_detach(struct pawl_lock *lock, char *text, size_t size);
 
 /**
- * Release a detached hold, usually in another process.
+ * Release a hold that pawl_lock_detach() left in the store, usually from another process.
  *
- * The call makes one attempt. Repeating it is safe: it never affects another hold. The minimum
- * hold time of the acquire applies.
+ * The call makes one attempt. Repeating it is safe: it never affects another hold. If the lock was
+ * acquired with min_hold_ms, it stays taken until that time has passed.
  *
  * @param client Must use the same store and prefix as the client that detached the hold.
  * @param name   The expected lock name, or NULL to accept the name in text.
@@ -802,8 +871,10 @@ static inline void pawl_lock_cleanup_(struct pawl_lock **lock)
  * callback exactly once. Otherwise the callback never runs.
  */
 
-/* With PAWL_OK the callback owns the lock and must free it. Otherwise the lock is NULL. */
+/* Receives the result of an asynchronous acquire. With PAWL_OK the callback owns the handle, which
+ * must be freed with pawl_lock_free(). With any other result, lock is NULL. */
 typedef void (*pawl_acquire_cb)(void *arg, int result, struct pawl_lock *lock);
+/* Receives the result of an asynchronous release or extend. */
 typedef void (*pawl_done_cb)(void *arg, int result);
 
 /**
@@ -853,17 +924,20 @@ int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_c
 
 /* ==== Multi-key locks ==== */
 
-#define PAWL_NAMES_MAX 256 /* Names in one multi-key lock. */
+#define PAWL_NAMES_MAX 256 /* Maximum number of names in one multi-key lock. */
 
 /**
  * Acquire several locks as one handle: all of them within one wait timeout, or none.
  *
- * The call waits for one name at a time, and releases the others meanwhile, unless it would starve.
- * These calls cannot deadlock each other, but are not served in order of arrival.
+ * If a name is busy, the call waits for that name and releases the names that it already has, so
+ * that it does not block their other users. Only after several failed rounds does it take the names
+ * in sorted order and keep them. Multi-key acquires cannot deadlock each other, but are not served
+ * in order of arrival.
  *
- * Each lock's maximum hold time counts from its own grant. Losing one lock loses the handle;
- * the others stay held until it is released. A call that times out or fails first waits up to
- * release_timeout_ms until the locks that it got are released.
+ * Each lock's maximum hold time counts from its own grant. If one lock is lost, the whole handle
+ * reports the loss, but the other locks stay held until the handle is released. Before the call
+ * returns a timeout or an error, it waits up to release_timeout_ms until the locks that it got are
+ * released.
  *
  * pawl_lock_name(), pawl_lock_token() and pawl_lock_hold_count() describe the first name in
  * bytewise order. min_hold_ms, pawl_lock_extend() and pawl_lock_detach() with text give
@@ -898,29 +972,36 @@ uint64_t pawl_lock_name_token(const struct pawl_lock *lock, const char *name);
 
 /* ==== Fencing ====
  *
- * Claim the resource, read it, then write only if the claim is still yours. Rejecting lower tokens
- * on write is not enough: a stale holder could write between the new holder's read and write.
+ * Fencing lets a database reject a stale holder, which has lost its lock without noticing. First
+ * claim the resource by storing your token with it. Then read it, and write only if the stored
+ * claim is still yours. Rejecting lower tokens only on write is not enough: a stale holder could
+ * write between the new holder's read and write.
  */
 
 enum pawl_sql_dialect {
-    PAWL_SQL_SQLITE,     /* Parameters: ?1, ?2, ?3. */
-    PAWL_SQL_POSTGRESQL, /* Parameters: $1, $2, $3. */
+    PAWL_SQL_SQLITE,     /* The statements use the parameters ?1, ?2 and ?3. */
+    PAWL_SQL_POSTGRESQL, /* The statements use the parameters $1, $2 and $3. */
     PAWL_SQL_MYSQL,      /* Also MariaDB. Parameters: @resource, @token, @owner. */
-    PAWL_SQL_SQLSERVER   /* Experimental: never run on a server. Parameters as for MySQL. */
+    PAWL_SQL_SQLSERVER   /* Experimental: not tested on a real server. Parameters as for MySQL. */
 };
 
 enum pawl_sql_statement {
     PAWL_SQL_TABLE, /* Creates the table pawl_fence. Run it once, as a migration. */
-    PAWL_SQL_CLAIM, /* Run it before reading. No changed row means that the token is stale. */
-    PAWL_SQL_CHECK  /* Run it before COMMIT. If no row changed, roll back. */
+    /* Stores the holder's token for the resource. Run it before reading. If it changes no row, a
+     * newer holder has claimed the resource. */
+    PAWL_SQL_CLAIM,
+    /* Checks that the stored token is still the holder's own. Run it before COMMIT, and roll back
+     * if it changes no row. */
+    PAWL_SQL_CHECK
 };
 
 /**
  * Get a SQL statement that fences a resource in a database.
  *
- * CLAIM and CHECK take three parameters: resource name, token (64-bit integer) and owner text.
- * On MySQL and SQL Server, CHECK returns a row instead of reporting a changed one, and so does
- * CLAIM on SQL Server. MySQL's CLAIM reports nothing reliable: run CHECK right after it.
+ * CLAIM and CHECK take three parameters: resource name, token (64-bit integer) and owner text. They
+ * normally show success by changing one row. CHECK on MySQL, and both statements on SQL Server,
+ * show it by returning a row instead. The row count of MySQL's CLAIM is not reliable, so run CHECK
+ * right after it.
  *
  * @return A static string, or NULL for an unknown dialect or statement.
  * @note Thread-safe. Example: docs/fencing-reference.md.
@@ -931,11 +1012,11 @@ const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statemen
  * Get the SQL with which a transaction checks a lock that is stored in the same PostgreSQL
  * database.
  *
- * It calls pawl.assert_held() for each name of the handle, and replaces the claim and the check
- * above. Run it in the transaction that writes. If it succeeds, the lock passes to nobody else
- * until that transaction ends. It raises SQLSTATE PW001 if the grant no longer exists, and 25P01
- * outside a transaction. The text is ASCII and has no parameters. Its statements are separated by
- * "; ".
+ * The SQL calls pawl.assert_held() for each name of the handle. Use it instead of the statements of
+ * pawl_fence_sql(), and run it in the transaction that writes. If it succeeds, the lock passes to
+ * nobody else until that transaction ends. It raises SQLSTATE PW001 if the lock is no longer held,
+ * and 25P01 outside a transaction. The text is ASCII and has no parameters. Its statements are
+ * separated by "; ".
  *
  * @param[out] buf Receives the text, truncated to fit. May be NULL if size is 0.
  * @return The length of the whole text without its NUL, as for snprintf(), or an error.

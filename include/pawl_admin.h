@@ -17,54 +17,70 @@ extern "C" {
 /* ==== Inspection ==== */
 
 enum pawl_lock_kind {
-    PAWL_KIND_PAWL,     /* Acquired through pawl. */
-    PAWL_KIND_FOREIGN,  /* Acquired through another library, such as Redisson. */
-    PAWL_KIND_AMBIGUOUS /* Another library's lock or application data, such as any Redis string. */
+    PAWL_KIND_PAWL,    /* Acquired through pawl. */
+    PAWL_KIND_FOREIGN, /* Acquired through another library, such as Redisson. */
+    /* The key could be another library's lock or application data, and pawl cannot tell which.
+     * Every Redis string is of this kind. */
+    PAWL_KIND_AMBIGUOUS
 };
 
-#define PAWL_INFO_LIST_MAX 100 /* Entries in the holders array, and in the waiters array. */
+/* The most holders, and the most waiters, that struct pawl_lock_info lists individually. */
+#define PAWL_INFO_LIST_MAX 100
 
 /* A holder or a waiter. Strings are printable UTF-8: other bytes appear as \xNN. An unknown value
  * is "" or 0 unless stated otherwise. Later versions may append members. */
 struct pawl_owner_info {
-    const char *owner;   /* Text form of the owner. A foreign owner may be truncated. */
-    enum pawl_mode mode; /* The mode that it holds or waits for. */
-    const char *host;    /* Name of the host that its process runs on. */
-    int64_t pid;         /* Process id on that host. */
-    /* With pid, these two identify a process even after its pid is reused. Compare them only for
-     * equality. Their form depends on the holder's operating system. */
+    const char *owner;   /* Text form of the owner. May be truncated for another library's lock. */
+    enum pawl_mode mode; /* The mode in which the owner holds or requests the lock. */
+    const char *host;    /* Name of the host that the owner's process runs on. */
+    int64_t pid;         /* Id of the owner's process on its host. */
+    /* When the owner's process started. Together, pid, process_start and boot_id identify a process
+     * even after its pid is reused. Compare them only for equality, because their form depends on
+     * the owner's operating system. */
     int64_t process_start;
-    const char *boot_id; /* Identifies the boot of the host. See process_start. */
-    int64_t waiting_ms;  /* Waiters only. The remaining members are for holders only. */
+    const char *boot_id; /* Changes when the owner's host reboots. See process_start. */
+    /* How long a waiter has waited. All later members apply only to holders. */
+    int64_t waiting_ms;
 
-    int64_t count;            /* Hold count. 0 if released, but kept for its minimum hold time. */
-    uint64_t token;           /* Fencing token. */
-    int64_t remaining_ms;     /* Until the lease expires; -1 if it never expires. */
-    int64_t lease_ms;         /* Full length of the lease. */
-    int64_t since_ms;         /* Time of the grant, as Unix time on the store's clock. */
-    int64_t held_ms;          /* -1 if unknown. */
-    int64_t hard_deadline_ms; /* End of maximum hold and grace, on the same clock; 0 if none. */
-    int revoked;              /* 1 after pawl_force_release(). */
+    /* The owner's re-entry count. 0 if the owner has released the lock, but the lock stays taken
+     * until its minimum hold time has passed. */
+    int64_t count;
+    uint64_t token;       /* Fencing token. */
+    int64_t remaining_ms; /* Time until the lease expires; -1 if it never expires. */
+    int64_t lease_ms;     /* Full length of the lease. */
+    int64_t since_ms;     /* Time of the grant, as Unix time on the store's clock. */
+    int64_t held_ms;      /* Time since the grant; -1 if unknown. */
+    /* When the maximum hold time and the grace period end, so that the lock ends even if its holder
+     * is alive. Unix time on the store's clock; 0 if there is no limit. */
+    int64_t hard_deadline_ms;
+    int revoked; /* 1 if pawl_force_release() has forbidden further renewals. */
     /* PostgreSQL only. 1 if the grant has ended, but the lock cannot pass on because a transaction
      * that has called pawl.assert_held() for it is still open. remaining_ms is then 0. */
     int in_transaction;
-    int fixed_lease; /* 1 if it was acquired with PAWL_NO_RENEW, so that no renewal is due. */
+    int fixed_lease; /* 1 if acquired with PAWL_NO_RENEW, so that no renewal is expected. */
 };
 
 /* A snapshot of a held lock. It owns everything it points to. Later versions may append members. */
 struct pawl_lock_info {
-    const char *name; /* Without the prefix, NUL-terminated. A foreign name may contain NULs. */
-    size_t name_len;  /* Bytes in name, without the final NUL. */
+    /* The lock name without the client's prefix, NUL-terminated. The name of another library's lock
+     * may also contain NULs, so use name_len. */
+    const char *name;
+    size_t name_len;          /* Bytes in name, without the final NUL. */
     enum pawl_lock_kind kind; /* Whether pawl or another library acquired it. */
-    const char *layout;  /* For display: "pawl", or how a foreign lock is stored, such as "hash". */
-    enum pawl_mode mode; /* The mode in which it is held. */
+    /* For display: "pawl", or the data type of another library's lock, such as "hash". */
+    const char *layout;
+    enum pawl_mode mode; /* The mode in which the lock is held. */
     int limit;           /* Holders allowed at once; 0 for no limit. */
-    size_t n_holders;    /* Total. More than limit means that another client corrupted the lock. */
-    size_t n_waiters;    /* In the store's queue. Clients can have more: see PAWL_FIFO_WAITERS. */
-    size_t holders_len;  /* 1 to PAWL_INFO_LIST_MAX. */
-    size_t waiters_len;  /* 0 to PAWL_INFO_LIST_MAX. */
+    /* Number of holders, including those that do not fit into the holders array. A number above a
+     * nonzero limit means that another client has corrupted the lock. */
+    size_t n_holders;
+    /* Number of waiters in the store's queue. Further callers may be waiting inside their clients:
+     * see PAWL_FIFO_WAITERS. */
+    size_t n_waiters;
+    size_t holders_len;               /* Entries in holders: 1 to PAWL_INFO_LIST_MAX. */
+    size_t waiters_len;               /* Entries in waiters: 0 to PAWL_INFO_LIST_MAX. */
     struct pawl_owner_info **holders; /* Has holders_len entries. */
-    struct pawl_owner_info **waiters; /* In queue order. */
+    struct pawl_owner_info **waiters; /* The first waiters, in queue order. */
 };
 
 /**
@@ -86,18 +102,21 @@ int pawl_inspect(struct pawl_client *client, const char *name, struct pawl_lock_
  */
 void pawl_lock_info_free(struct pawl_lock_info *info);
 
-/* What a snapshot shows about a holder. */
+/* The health of a lock's holder, as pawl_holder_state() derives it from a snapshot. */
 enum pawl_holder_state {
-    PAWL_HOLDER_HEALTHY,        /* Its renewals are on time. Its work may still be hung. */
-    PAWL_HOLDER_FIXED_LEASE,    /* It has no watchdog, and ends with its lease. */
-    PAWL_HOLDER_MIN_HOLD,       /* Released, but kept for its minimum hold time. */
-    PAWL_HOLDER_FOREIGN,        /* Not a pawl lock, so its renewals are unknown. */
-    PAWL_HOLDER_ENDING,         /* Within one lease of its hard deadline. */
-    PAWL_HOLDER_REVOKED,        /* See pawl_force_release(). */
-    PAWL_HOLDER_IN_TRANSACTION, /* See pawl_owner_info.in_transaction. */
-    PAWL_HOLDER_LATE,           /* A renewal is overdue: it is dead, paused or disconnected. */
-    PAWL_HOLDER_CORRUPT,        /* The lock has more holders than its limit. */
-    PAWL_HOLDER_NO_EXPIRY       /* The lock stays taken until somebody deletes it. */
+    PAWL_HOLDER_HEALTHY,     /* Renewals are on time. The holder's work may still be hung. */
+    PAWL_HOLDER_FIXED_LEASE, /* Acquired with PAWL_NO_RENEW, so it ends with its lease. */
+    PAWL_HOLDER_MIN_HOLD,    /* Released, but stays taken until its min_hold_ms has passed. */
+    PAWL_HOLDER_FOREIGN,     /* Another library's lock, whose renewals pawl cannot judge. */
+    PAWL_HOLDER_ENDING,      /* The maximum hold time and grace period end within one lease. */
+    PAWL_HOLDER_REVOKED,     /* pawl_force_release() has forbidden further renewals. */
+    /* The grant has ended, but an open PostgreSQL transaction keeps the lock from passing on. See
+     * pawl_owner_info.in_transaction. */
+    PAWL_HOLDER_IN_TRANSACTION,
+    /* A renewal is overdue: the holder is dead, paused or disconnected. */
+    PAWL_HOLDER_LATE,
+    PAWL_HOLDER_CORRUPT,  /* The lock has more holders than its limit. */
+    PAWL_HOLDER_NO_EXPIRY /* The lock stays taken until somebody deletes it. */
 };
 
 /**
@@ -110,7 +129,8 @@ enum pawl_holder_state {
 enum pawl_holder_state pawl_holder_state(const struct pawl_lock_info *info,
                                          const struct pawl_owner_info *holder);
 
-/* With PAWL_OK the callback owns the info and must free it. Otherwise the info is NULL. */
+/* Receives the result of pawl_inspect_async(). With PAWL_OK the callback owns the info, which must
+ * be freed with pawl_lock_info_free(). With any other result, info is NULL. */
 typedef void (*pawl_inspect_cb)(void *arg, int result, struct pawl_lock_info *info);
 
 /**
@@ -123,12 +143,14 @@ int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspec
 
 #define PAWL_LIST_AMBIGUOUS 1u /* Also list Redis strings, which may be SET NX locks. */
 
-/* The list owns its locks. Later versions may append members. */
+/* The result of pawl_list(). The list owns the snapshots that it points to. Later versions may
+ * append members. */
 struct pawl_lock_list {
     size_t n_locks;                /* Entries in locks. */
     struct pawl_lock_info **locks; /* Sorted by name, bytewise. */
-    int truncated;       /* 1 if locks may be missing: see max_keys and may_miss_shards. */
-    size_t n_unreadable; /* Locks left out because their format version is unknown. */
+    /* 1 if locks may be missing, because the scan stopped at max_keys or may_miss_shards is set. */
+    int truncated;
+    size_t n_unreadable; /* Locks left out because this version of pawl cannot read their format. */
     int may_miss_shards; /* 1 if the shards behind a proxy could not all be scanned. */
 };
 
@@ -158,7 +180,7 @@ void pawl_lock_list_free(struct pawl_lock_list *list);
 
 /* ==== Administration ==== */
 
-/* In increasing order of importance. */
+/* How serious a finding of pawl_diagnose() is, in increasing order. */
 enum pawl_severity {
     PAWL_SEVERITY_OK,      /* The check passed. */
     PAWL_SEVERITY_INFO,    /* For information only. */
@@ -173,22 +195,28 @@ struct pawl_finding {
     const char *id;              /* Stable name of the check, such as "eviction". */
     const char *server;          /* Address of the server concerned; "" for the store as a whole. */
     const char *message;         /* What was observed, in English. */
-    const char *fix; /* What to do, in English, or "". Constant, so it can be translated. */
-    /* For translation: message is this constant with each %s replaced by the next of args. */
+    /* How to fix the problem, in English, or "". The text has no variable parts, so it can be
+     * looked up in a translation catalog. */
+    const char *fix;
+    /* The template of message, for translation. Replacing each %s by the next entry of args gives
+     * message. */
     const char *format;
     size_t n_args;           /* Entries in args. */
-    const char *const *args; /* The values for format. */
+    const char *const *args; /* The values for the placeholders in format. */
 };
 
-/* The report owns its findings. Later versions may append members. */
+/* The result of pawl_diagnose(). The report owns its findings. Later versions may append
+ * members. */
 struct pawl_report {
     enum pawl_severity worst;       /* The highest severity among the findings. */
     size_t n_findings;              /* Entries in findings. */
     struct pawl_finding **findings; /* The results of the checks. */
 };
 
-#define PAWL_DIAGNOSE_READ_ONLY 1u  /* Skip the checks that write a temporary key. */
-#define PAWL_DIAGNOSE_PRODUCTION 2u /* Require TLS and a password, and that all checks can run. */
+#define PAWL_DIAGNOSE_READ_ONLY 1u /* Skip the checks that write a temporary key. */
+/* Apply the stricter rules for production. For example, warn if TLS or a password is missing, or if
+ * a safety check cannot be run. */
+#define PAWL_DIAGNOSE_PRODUCTION 2u
 
 /**
  * Check whether the store is configured safely for locks.
@@ -208,15 +236,20 @@ int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report
  */
 void pawl_report_free(struct pawl_report *report);
 
-#define PAWL_INIT_FORCE 1u /* End a recovery period even if the server may have lost locks. */
-#define PAWL_TOKEN_OFFSET_MAX 4503599627370496 /* 2^52 */
+/* Flag for pawl_store_init(): end the recovery period, in which a server grants no new locks, even
+ * if the server may have lost locks that are still in use. */
+#define PAWL_INIT_FORCE 1u
+#define PAWL_TOKEN_OFFSET_MAX 4503599627370496 /* The largest token_offset: 2^52. */
 
 /**
- * Prepare a new store. On Redis with recovery_period, this skips the first wait. On PostgreSQL
- * it creates, repairs or upgrades the schema.
+ * Prepare a new store for its first locks.
+ *
+ * On PostgreSQL the call creates, repairs or upgrades the schema. With recovery_period, an empty
+ * Redis server grants no locks for that period, because it may have lost its data. This call
+ * declares the server new, which ends that wait.
  *
  * Call it once, before any lock is held. Do not call it at every start: a Redis server that
- * restarted empty looks new until a holder reconnects.
+ * restarted empty looks new until a holder reconnects, so its locks could be granted twice.
  *
  * @param token_offset All new fencing tokens will be greater. When moving from another store, pass
  *                     the highest token that it issued; otherwise 0. Up to PAWL_TOKEN_OFFSET_MAX.
@@ -227,10 +260,12 @@ void pawl_report_free(struct pawl_report *report);
  */
 int pawl_store_init(struct pawl_client *client, uint64_t token_offset, unsigned flags);
 
-/* Free the lock immediately. The holder finds out only at its next renewal. Until then, only
- * fencing protects the resource. */
+/* Flag for pawl_force_release(): free the lock immediately. The old holder finds out only at its
+ * next renewal. Until then it can work alongside a new holder, and only fencing protects the
+ * resource. */
 #define PAWL_FORCE_NOW 1u
-/* With PAWL_FORCE_NOW: also delete another library's lock. Application data can look the same. */
+/* With PAWL_FORCE_NOW: also delete another library's lock. Check the name carefully, because
+ * application data can look like such a lock and would be deleted. */
 #define PAWL_FORCE_FOREIGN 2u
 
 /**
@@ -271,10 +306,11 @@ struct pawl_hist {
  */
 int64_t pawl_hist_bound_ms(int bucket);
 
-/* Totals since the client was opened, except for the gauges held and waiting. A multi-key acquire
- * counts only its final result: a success once for each name, and anything else once. */
+/* A client's statistics. The members held and waiting are current values, and all others are totals
+ * since the client was opened. A successful multi-key acquire counts once for each name, and an
+ * unsuccessful one counts once. Its intermediate attempts are not counted as acquires. */
 struct pawl_stats {
-    size_t size;               /* sizeof(struct pawl_stats) */
+    size_t size;               /* The caller sets it to sizeof(struct pawl_stats). */
     uint64_t acquires;         /* Successful acquires. */
     uint64_t reentries;        /* Successful acquires by an owner that already held the lock. */
     uint64_t waits;            /* Acquires that had to wait, in the store or in this client. */
