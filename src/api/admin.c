@@ -20,7 +20,7 @@
 #include "platform/platform.h"
 #include "util/list.h"
 
-#define BATCH_SIZE 256 /* Inspections in flight at once. */
+#define BATCH_SIZE 256 /* How many locks pawl_list() inspects concurrently. */
 
 struct job_call {
     struct pawli_operation op;
@@ -41,7 +41,7 @@ struct listing {
     struct inspection batch[BATCH_SIZE];
     size_t batch_len;
     size_t n_pending;
-    bool scanning; /* The pattern is not a single name. */
+    bool scanning; /* The pattern has wildcards or escapes, so the store must be scanned. */
     int error;     /* The first error in the batch. */
     char detail[PAWLI_DETAIL_LEN];
 };
@@ -86,7 +86,8 @@ static int check_arguments(struct pawl_client *client, unsigned flags, unsigned 
     return pawli_client_check(client);
 }
 
-/* The reference keeps the client's options valid if another thread closes it. */
+/* Begins an administrative call, waiting for a new client to connect. Takes a reference, which
+ * keeps the client's options valid if another thread closes the client. admin_end() drops it. */
 static struct pawli_admin admin_begin(struct pawl_client *client)
 {
     pawli_client_await_start(pawli_client_ref(client));
@@ -103,8 +104,9 @@ static void on_inspected(struct pawli_query *query, int result, const char *deta
 {
     struct listing *listing = PAWLI_CONTAINER(query, struct inspection, query)->listing;
 
-    /* This result means either that the server is too old or that a newer pawl wrote the record. An
-     * old server would have failed the scan already, so here it concerns only this record. */
+    /* PAWL_EVERSION means either that the server is too old, or that a newer pawl wrote this lock.
+     * An old server would have failed the scan already, so skip this one lock instead of failing
+     * the whole list. */
     if (result == PAWL_EVERSION && listing->scanning) {
         listing->list->n_unreadable++;
     } else if (pawli_is_error(result) && result != PAWL_EWRONGTYPE && result != PAWL_ENAME &&
@@ -122,8 +124,8 @@ static void start_batch(struct pawli_job *job, struct pawli_store *store)
     struct listing *listing = PAWLI_CONTAINER(job, struct listing, job);
 
     listing->n_pending = listing->batch_len;
-    /* The last completion wakes the caller, which may free the listing while this loop still runs.
-     * So copy the length. */
+    /* Copy the length before the loop. The last completed query wakes the calling thread, which may
+     * free the listing before the loop tests its condition again. */
     for (size_t i = 0, n = listing->batch_len; i < n; i++) {
         int rc = store->backend->query(store, &listing->batch[i].query);
 
@@ -132,14 +134,17 @@ static void start_batch(struct pawli_job *job, struct pawli_store *store)
     }
 }
 
-/* A hash that only resembles a lock is application data, whose contents a list must not show. */
+/* Returns whether pawl_list() includes this key. Of the keys that may be application data, only
+ * strings are listed, and only on request. A hash that merely resembles a lock is left out, because
+ * the list would reveal its contents. */
 static bool is_listed(const struct pawl_lock_info *info, unsigned flags)
 {
     return info->kind != PAWL_KIND_AMBIGUOUS ||
            ((flags & PAWL_LIST_AMBIGUOUS) != 0 && strcmp(info->layout, "string") == 0);
 }
 
-/* Inspects the batch and moves its locks to the list. If rc is an error, only frees the batch. */
+/* Queries the store for the collected names, and appends those that are locks to the result of
+ * pawl_list(). If @rc is already an error, only frees the names. */
 static int flush_batch(struct listing *listing, int rc)
 {
     struct pawl_lock_list *list = listing->list;

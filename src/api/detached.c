@@ -1,4 +1,5 @@
-/* Releases a detached hold. It has no handle and no lease, so the engine is not involved. */
+/* Implements pawl_release_detached(). A detached lock has no handle and no lease in this client, so
+ * the request goes directly to the backend. */
 #include <stddef.h>
 #include <stdio.h>
 #include <string.h>
@@ -19,7 +20,7 @@ struct release_call {
     struct pawl_owner *owner;
     int result;
     char detail[PAWLI_DETAIL_LEN];
-    struct pawli_hold hold; /* must be last: the backend's state follows it */
+    struct pawli_hold hold; /* must be last: the backend's private state follows it in memory */
 };
 
 static void set_result(struct pawli_hold *hold, int result, const char *detail)

@@ -17,8 +17,9 @@
     "CREATE TABLE IF NOT EXISTS pawl_fence ("                                                      \
     "resource TEXT PRIMARY KEY, token BIGINT NOT NULL, owner TEXT NOT NULL)"
 
-/* A higher token always claims the resource. During a failover, two primaries can give the same
- * token to different owners, so an equal token claims only for the same owner.
+/* Stores a holder's fencing token for a resource, if it is higher than the stored token. An equal
+ * token is accepted only from the same owner, because during a failover two primaries can give the
+ * same token to different owners.
  * model: lease/claim */
 #define CLAIM_SQL(a, b, c)                                                                         \
     "INSERT INTO pawl_fence (resource, token, owner) VALUES (" a ", " b ", " c ") "                \
@@ -26,8 +27,9 @@
     "WHERE excluded.token > pawl_fence.token "                                                     \
     "OR (excluded.token = pawl_fence.token AND excluded.owner = pawl_fence.owner)"
 
-/* An UPDATE and not a SELECT: it takes the row's lock, so that no claim can pass between this
- * check and the commit. model: lease/write */
+/* Checks that the resource still has this holder's token. It is an UPDATE and not a SELECT because
+ * it must lock the row, so that no new holder can claim the resource between the check and the
+ * commit. model: lease/write */
 #define CHECK_SQL(a, b, c)                                                                         \
     "UPDATE pawl_fence SET token = token WHERE resource = " a " AND token = " b " AND owner = " c
 
@@ -36,29 +38,34 @@
     "CREATE TABLE IF NOT EXISTS pawl_fence (resource VARBINARY(512) PRIMARY KEY, "                 \
     "token BIGINT NOT NULL, owner VARBINARY(255) NOT NULL) ENGINE = InnoDB"
 
-/* MySQL assigns from left to right, so the owner must be set while the old token is still there. */
+/* MySQL evaluates assignments from left to right. The owner must be assigned first, because its
+ * condition compares with the old token. */
 #define MYSQL_CLAIM_SQL                                                                            \
     "INSERT INTO pawl_fence (resource, token, owner) VALUES (@resource, @token, @owner) "          \
     "ON DUPLICATE KEY UPDATE owner = IF(@token > token, @owner, owner), "                          \
     "token = GREATEST(token, @token)"
 
-/* Whether MySQL counts a row that an UPDATE leaves unchanged depends on the driver. A locking read
- * takes the same lock, and sees the latest claim even in an older snapshot. From version 11.6.2,
- * MariaDB raises an error there by default, so a stale holder would not be told that it is stale.
- * The first line turns that off for this statement. It is a comment for all other servers. */
+/* The fencing check for MySQL. It uses SELECT FOR UPDATE, because drivers disagree on whether to
+ * count a row that an UPDATE leaves unchanged. The SELECT also locks the row, and sees the latest
+ * token even if the transaction has an older snapshot.
+ *
+ * From version 11.6.2, MariaDB by default raises an error if the row is newer than the snapshot. A
+ * stale holder would get that error instead of a failed check. The first line disables this
+ * behavior for the statement. All other servers read that line as a comment. */
 #define MYSQL_CHECK_SQL                                                                            \
     "/*M!110602 SET STATEMENT innodb_snapshot_isolation = OFF FOR */ "                             \
     "SELECT 1 FROM pawl_fence WHERE resource = @resource AND token = @token AND owner = @owner "   \
     "FOR UPDATE"
 
-/* The key of a clustered index is limited to 900 bytes, which is too short for a lock name. */
+/* The primary key is NONCLUSTERED because the key of a clustered index is limited to 900 bytes,
+ * which is too short for a lock name. */
 #define SQLSERVER_TABLE_SQL                                                                        \
     "IF OBJECT_ID(N'pawl_fence', N'U') IS NULL CREATE TABLE pawl_fence ("                          \
     "resource NVARCHAR(512) COLLATE Latin1_General_100_BIN2 PRIMARY KEY NONCLUSTERED, "            \
     "token BIGINT NOT NULL, owner NVARCHAR(255) COLLATE Latin1_General_100_BIN2 NOT NULL)"
 
-/* HOLDLOCK keeps two first claims from both inserting. OUTPUT reports the row also under NOCOUNT.
- * MERGE requires the semicolon. */
+/* HOLDLOCK keeps two concurrent claims of a new resource from both inserting a row. OUTPUT shows
+ * success even if SET NOCOUNT hides the row count. MERGE requires the semicolon. */
 #define SQLSERVER_CLAIM_SQL                                                                        \
     "MERGE pawl_fence WITH (HOLDLOCK) AS fence "                                                   \
     "USING (SELECT @resource AS resource) AS claim ON fence.resource = claim.resource "            \
@@ -93,14 +100,15 @@ const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statemen
     return statements[dialect][statement];
 }
 
-/* Outside a transaction, a check would pass and protect nothing. Not every driver can tell whether
- * it is in one, but the server refuses a savepoint there. */
+/* Makes the lock check fail outside a transaction, where it would pass but protect nothing. Not
+ * every driver knows whether a transaction is open, but PostgreSQL refuses a savepoint without
+ * one. */
 #define REQUIRE_TRANSACTION_SQL "SAVEPOINT pawl; RELEASE SAVEPOINT pawl; "
 
 struct output {
     char *buf;
     size_t size;
-    size_t len; /* including what did not fit */
+    size_t len; /* length of the whole text, including what did not fit into buf */
 };
 
 __attribute__((format(printf, 2, 3))) static void print(struct output *out, const char *format, ...)
@@ -113,8 +121,8 @@ __attribute__((format(printf, 2, 3))) static void print(struct output *out, cons
     va_end(args);
 }
 
-/* Names are hexadecimal, so that neither the database's encoding nor a driver's placeholder syntax
- * can change them. */
+/* The SQL has the lock names in hexadecimal, so that neither the database's encoding nor a driver's
+ * placeholder syntax can change them. */
 int pawl_lock_assert_sql(const struct pawl_lock *lock, char *buf, size_t size)
 {
     struct output out = { .buf = buf, .size = size };

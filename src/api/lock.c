@@ -50,9 +50,10 @@ static int check_min_hold(const struct pawl_client *client, int64_t min_hold_ms)
     return pawli_client_require(client, PAWL_CAP_MIN_HOLD, "a minimum hold time");
 }
 
-/* A store with a recovery period allows no longer lease than that period. A renewed lock works as
- * well with a shorter lease. A lease without renewal would end before the caller expects it, so it
- * is refused. */
+/* Limits *lease_ms to the store's recovery period. After a data loss, the store grants no locks for
+ * that period, which is safe only if all old leases end within it. A lock that is renewed works
+ * just as well with the shorter lease. One with PAWL_NO_RENEW would end before the caller expects
+ * it, so it is refused. */
 static int cap_lease(struct pawl_client *client, unsigned flags, int64_t *lease_ms)
 {
     if (client->max_lease_ms == 0 || *lease_ms <= client->max_lease_ms)
@@ -109,8 +110,9 @@ static int prepare_acquire(struct pawl_client *client, const char *const *names,
     return rc;
 }
 
-/* Gives the handle to the user, or frees it. The lock may have been lost, or the client closed,
- * while the result waited for the user's thread. */
+/* Completes an acquire on the application's thread: returns the handle in *ret_lock, or frees it
+ * and returns an error. The lock is checked again, because it may have been lost, or the client
+ * closed, between the grant and this call. */
 static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock **ret_lock)
 {
     if (result != 0) {
@@ -118,7 +120,9 @@ static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock *
         return result;
     }
     result = pawl_lock_check(lock);
-    if (result == PAWL_ENOTHELD) /* only close can have released it */
+    /* The application does not have the handle yet, so only closing the client can have released
+     * it. */
+    if (result == PAWL_ENOTHELD)
         result = pawli_client_check(lock->client);
     if (pawl_is_lost(result))
         result = pawli_fail(PAWL_EINDETERMINATE, "the grant ended before it was delivered; %s",
@@ -129,7 +133,8 @@ static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock *
     }
     for (size_t i = 0; i < lock->n_parts; i++)
         atomic_store_explicit(&lock->parts[i]->delivered, true, memory_order_release);
-    *ret_lock = lock; /* before events start: the callback may read this variable */
+    /* Set the caller's variable before enabling events, because the event callback may read it. */
+    *ret_lock = lock;
     pawli_events_open(&lock->events);
     return 0;
 }
@@ -211,7 +216,8 @@ static int check_handle(const struct pawl_lock *lock)
                         : pawli_client_check(lock->client);
 }
 
-/* Like pawli_client_require(), for a feature that also needs a lock with a single name. */
+/* Returns 0 if the handle has a single name and the store has @capability. Otherwise returns
+ * PAWL_ENOTSUP, and names @feature in the error detail. */
 static int require_single_name(const struct pawl_lock *lock, unsigned capability,
                                const char *feature)
 {
@@ -324,7 +330,9 @@ int pawl_lock_check(struct pawl_lock *lock)
         if (state != 0 && rc != PAWL_EUNCONFIRMED)
             rc = state;
     }
-    return rc == PAWL_EUNCONFIRMED ? rc : pawli_status(rc); /* the lease has set the reason */
+    /* For PAWL_EUNCONFIRMED, keep the more specific error detail that pawli_lease_check() has
+     * set. */
+    return rc == PAWL_EUNCONFIRMED ? rc : pawli_status(rc);
 }
 
 static int64_t clamp_to_ms(int64_t duration_ns)
@@ -432,7 +440,8 @@ pawl_fd pawl_lock_fd(struct pawl_lock *lock)
         pawli_wakeup_close(wakeup);
         return existing.fd;
     }
-    /* Report what happened before the descriptor existed. */
+    /* The lock may have been lost or begun to expire, or the client closed, before the descriptor
+     * existed. Nobody else would signal it for that. */
     for (size_t i = 0; i < lock->n_parts; i++) {
         if (lock->parts[i]->lease->lost != 0 || lock->parts[i]->lease->expiring ||
             lock->client->closed)

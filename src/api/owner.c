@@ -13,7 +13,7 @@
 #include "util/printable.h"
 #include "util/random.h"
 
-/* A label is UTF-8 without control characters. */
+/* Validates an owner's label: at most PAWL_LABEL_MAX bytes of UTF-8 without control characters. */
 static int check_label(const char *label)
 {
     size_t len = strlen(label);
@@ -49,7 +49,8 @@ static int check_owner_text(const char *text)
     return check_label(text + n + 1);
 }
 
-/* The id and the label must be valid. */
+/* Creates an owner with the text "id:label", or "id" if the label is empty. The caller must have
+ * validated both, because their lengths are not checked here. */
 static int owner_new(const char *id, const char *label, bool is_imported,
                      struct pawl_owner **ret_owner)
 {

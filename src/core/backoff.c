@@ -1,3 +1,4 @@
+/* Computes growing, randomized delays between retries. */
 #include "core/backoff.h"
 
 #include <stdint.h>

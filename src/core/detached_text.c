@@ -1,4 +1,4 @@
-/* Formats and parses the text form of a detached hold. */
+/* Formats and parses the text that pawl_lock_detach() passes to pawl_release_detached(). */
 #include "core/detached_text.h"
 
 #include <inttypes.h>

@@ -1,3 +1,4 @@
+/* Decides when a held lock is renewed, at risk or lost. lease_fsm.h lists the rules. */
 #include "core/lease_fsm.h"
 
 #include <stdbool.h>
@@ -56,7 +57,8 @@ static int64_t local_deadline_ns(const struct pawli_lease_fsm *fsm, int64_t sent
     return earlier(until_ns, grace_end_ns(fsm));
 }
 
-/* A third of the lease, minus up to 10 % jitter to spread out locks acquired together. */
+/* Returns the time between renewals: a third of the lease, minus up to 10 % jitter so that locks
+ * acquired together are not all renewed at the same moment. */
 static int64_t renewal_interval_ns(struct pawli_lease_fsm *fsm)
 {
     int64_t third_ns = lease_ns(fsm) / 3;
@@ -64,8 +66,9 @@ static int64_t renewal_interval_ns(struct pawli_lease_fsm *fsm)
     return third_ns - (int64_t)pawli_jitter(&fsm->backoff.seed, (uint64_t)(third_ns / 10) + 1);
 }
 
-/* Renews when about two thirds of the lease remain. @ttl_ms is less than the lease if an earlier
- * attempt was granted and its reply was lost. */
+/* Schedules the next renewal for when about two thirds of the lease remain. That is sooner than
+ * usual if @ttl_ms is less than the lease, as when a retried acquire finds the grant of an earlier
+ * attempt whose reply was lost. */
 static void schedule_renewal(struct pawli_lease_fsm *fsm, int64_t ttl_ms)
 {
     int64_t left_ms = earlier(ttl_ms, fsm->lease_ms);
@@ -83,7 +86,7 @@ void pawli_lease_fsm_init(struct pawli_lease_fsm *fsm, int64_t base_ns, int64_t 
 {
     memset(fsm, 0, sizeof *fsm);
     fsm->lease_ms = lease_ms;
-    /* Fix the grace period now, so that a later change of the lease cannot move its end. */
+    /* Compute the grace period once, so that a later change of the lease cannot move its end. */
     fsm->grace_ms = pawli_grace_ns(grace_ms, lease_ms) / PAWLI_NS_PER_MS;
     fsm->max_hold_end_ns = PAWLI_NEVER;
     if (max_hold_ms != PAWL_UNLIMITED)
@@ -99,7 +102,8 @@ void pawli_lease_fsm_init(struct pawli_lease_fsm *fsm, int64_t base_ns, int64_t 
 
 static void mark_lost(struct pawli_lease_fsm *fsm, int reason, struct pawli_lease_fsm_effects *fx)
 {
-    /* EXPIRING always precedes LOST_MAX_HOLD, even with a zero grace period. */
+    /* The holder always gets PAWL_EVENT_EXPIRING before it loses the lock to the maximum hold time,
+     * even if the grace period is zero. */
     if (fsm->state == PAWLI_LEASE_HELD && reason == PAWL_ELOST_MAX_HOLD)
         fx->notify_expiring = true;
     set_state(fsm, PAWLI_LEASE_ENDED);
@@ -118,10 +122,13 @@ static void record_success(struct pawli_lease_fsm *fsm, const struct pawli_lease
     pawli_backoff_reset(&fsm->backoff);
 }
 
-/* Whether the store keeps the lock until the maximum hold. The drift margin is added back, because
- * a lease that was extended after the grant has a larger margin than the store was told to allow
- * for. Its local deadline can then fall just before the maximum hold, although no renewal could
- * move it. */
+/* Returns whether the store already keeps the lock until the maximum hold time ends, so that no
+ * renewal is needed to get there.
+ *
+ * The comparison adds the clock drift margin back to the local deadline. The store's limit on the
+ * lock's lifetime allows only for the margin of the original lease. After an extend the margin is
+ * larger, so the local deadline can stay just short of the maximum hold time however often the lock
+ * is renewed. */
 static bool lasts_until_max_hold(const struct pawli_lease_fsm *fsm)
 {
     return pawli_add_ns(fsm->valid_until_ns, pawli_margin_ns(fsm->lease_ms)) >=
@@ -194,14 +201,14 @@ static void on_changed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
     PAWL_ASSERT(ev->lease_ms > 0);
     fsm->lease_ms = ev->lease_ms;
     fsm->renew_on = ev->renew;
-    if (ev->sent_ns > 0) { /* reply to a reentry or an extend */
+    if (ev->sent_ns > 0) { /* the store has confirmed a re-entry or an extend */
         record_success(fsm, ev);
         schedule_renewal(fsm, ev->ttl_ms);
     } else if (!fsm->renew_on) {
         fsm->renew_at_ns = PAWLI_NEVER;
     } else {
-        /* Partial release: the remaining lease may bring the renewal forward, but never delays
-         * it. */
+        /* One of several handles was released, and the remaining handles may use a shorter lease.
+         * Renew earlier if that lease requires it, but never postpone a scheduled renewal. */
         int64_t due_ns = fsm->last_renewed_ns + renewal_interval_ns(fsm);
 
         fsm->renew_at_ns = was_on ? earlier(fsm->renew_at_ns, due_ns) : due_ns;
@@ -210,7 +217,8 @@ static void on_changed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
 
 /* ---- Deadlines ---- */
 
-/* Returns the time from which renewal counts as failing. */
+/* Returns the time from which renewal counts as failing: now if the last renewal failed, a sixth of
+ * the lease after the start of a renewal that has no reply yet, and otherwise never. */
 static int64_t failing_from_ns(const struct pawli_lease_fsm *fsm, int64_t now_ns)
 {
     if (fsm->last_failure != 0)
@@ -242,7 +250,9 @@ static void update_at_risk(struct pawli_lease_fsm *fsm, int64_t now_ns, bool suc
 
 static int expiry_reason(const struct pawli_lease_fsm *fsm)
 {
-    if (fsm->renew_on && lasts_until_max_hold(fsm)) /* no renewal could have helped */
+    /* If the lease lasted until the maximum hold time, that limit ended the lock, and not a missing
+     * renewal. */
+    if (fsm->renew_on && lasts_until_max_hold(fsm))
         return PAWL_ELOST_MAX_HOLD;
     if (fsm->last_failure != 0 || fsm->renewing)
         return PAWL_ELOST_UNREACHABLE;
@@ -326,7 +336,8 @@ void pawli_lease_fsm_step(struct pawli_lease_fsm *fsm, const struct pawli_lease_
         ev->kind == PAWLI_LEASE_RENEWED || (ev->kind == PAWLI_LEASE_CHANGED && ev->sent_ns > 0);
 
     if (fsm->state == PAWLI_LEASE_RELEASING) {
-        /* No more renewals or notifications. The release has its own timeout. */
+        /* The holder has begun its release, so it needs no more renewals or notifications. The
+         * release has its own timeout. */
         if (ev->now_ns >= fsm->valid_until_ns)
             set_state(fsm, PAWLI_LEASE_ENDED);
     } else if (fsm->state != PAWLI_LEASE_ENDED) {

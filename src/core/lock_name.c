@@ -14,7 +14,8 @@
 
 #define RESERVED_LEN (sizeof PAWLI_RESERVED - 1)
 
-/* True if prefix followed by key begins with PAWLI_RESERVED. A valid prefix alone never does. */
+/* Returns whether the concatenation of @prefix and @key begins with PAWLI_RESERVED. It assumes a
+ * validated prefix, which cannot begin with PAWLI_RESERVED by itself. */
 static bool is_reserved(const char *prefix, const void *key, size_t key_len)
 {
     size_t n = strlen(prefix);
@@ -71,8 +72,9 @@ bool pawli_name_equal(const struct pawli_name *a, const struct pawli_name *b)
     return a->len == b->len && memcmp(a->text, b->text, a->len) == 0;
 }
 
-/* Backends give braces and a leading '~' a special meaning. They are rejected on every store, so
- * that a prefix stays valid when the URL changes. */
+/* Validates a client's prefix. Some backends give braces and a leading '~' a special meaning. These
+ * characters are rejected on every store, so that a prefix stays valid if the application moves to
+ * another store. */
 int pawli_prefix_check(const char *prefix)
 {
     size_t len = strlen(prefix);

@@ -7,20 +7,21 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Names that begin with this are reserved for a backend's own records. */
+/* Lock names must not begin with this text, because backends use it for their own records. */
 #define PAWLI_RESERVED "pawl:"
-#define PAWLI_PREFIX_MAX 256 /* bytes */
+#define PAWLI_PREFIX_MAX 256 /* maximum bytes in a client's prefix for lock names */
 
-/* Immutable and reference-counted. */
+/* A validated lock name, including the client's prefix. It is immutable and reference-counted. */
 struct pawli_name {
     atomic_uint refs;
     uint64_t hash; /* pawli_hash() of the text */
     size_t prefix_len;
-    size_t len;  /* including the prefix */
+    size_t len;  /* bytes in text, including the prefix but not the NUL */
     char text[]; /* the client's prefix, the user's bytes (any value), and a NUL */
 };
 
-/* Returns 0, or PAWL_EINVAL with the broken rule as the error detail. */
+/* Validates a client's prefix for lock names. Returns 0, or PAWL_EINVAL with the broken rule as the
+ * error detail. */
 int pawli_prefix_check(const char *prefix);
 
 /* Checks and copies a name. prefix may be NULL. Returns 0, or PAWL_ENAME or PAWL_ENOMEM and sets

@@ -1,3 +1,4 @@
+/* Decides which names a multi-key acquire requests and releases. multi_key_fsm.h has the rules. */
 #include "core/multi_key_fsm.h"
 
 #include <stdbool.h>
@@ -8,24 +9,31 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 
-/* A wait this short costs less than losing the place in a queue. */
+/* A wait for a busy name up to this long is negligible. It costs less than releasing the acquire's
+ * other names and queueing for them again. */
 #define SHORT_WAIT_NS (10 * PAWLI_NS_PER_MS)
-/* An abandoned grant has blocked its name for about two round trips without any work. If acquires
- * gave up much sooner than this, such grants would use up the capacity of busy names. */
+/* For how many round trips an acquire keeps the names that it holds while it waits for a busy name.
+ * Each grant that is released unused has blocked its name for about two round trips. With a much
+ * lower limit, popular names would spend most of their time on such unused grants. */
 #define KEEP_ROUND_TRIPS 32
-/* The limit of that time on a distant or slow store, where other callers would time out. */
+/* The longest time for which an acquire keeps its names while it waits for a busy one. On a slow or
+ * distant store, KEEP_ROUND_TRIPS alone would block those names until other callers time out. */
 #define KEEP_MAX_NS (500 * PAWLI_NS_PER_MS)
-/* Enough for another acquire to apply rule 2 and hand the name off. */
+/* Replaces KEEP_ROUND_TRIPS if the client has no other waiter for the names. It is just enough for
+ * a competing multi-key acquire to notice the conflict and release the name that this one needs. */
 #define LONE_KEEP_ROUND_TRIPS 4
+/* A busy name counts as hot if it has this many more waiters than any name that sorts before it. */
 #define CROWD_EXTRA_WAITERS 3
-/* Enough to find a name busy, release another, and get a handoff, on a busy machine too. */
+/* The time that two multi-key acquires need to resolve a conflict is RESOLVE_NS plus
+ * RESOLVE_ROUND_TRIPS round trips. One finds a name busy and releases its own names, and the other
+ * receives them. The values allow for a heavily loaded machine. */
 #define RESOLVE_NS (40 * PAWLI_NS_PER_MS)
 #define RESOLVE_ROUND_TRIPS 16
 #define SILENT_ROUND_TRIPS 4
 #define LONG_STALL_NS (3000 * PAWLI_NS_PER_MS)
 #define STARVING_ROUNDS_MIN 4
 
-/* Sets of states. */
+/* Bit masks of enum pawli_name_state, for testing a name against several states at once. */
 #define UNREQUESTED (1u << PAWLI_NAME_UNREQUESTED)
 #define REQUESTED (1u << PAWLI_NAME_REQUESTED)
 #define ADMITTED (1u << PAWLI_NAME_ADMITTED)
@@ -39,9 +47,13 @@ static bool is_in(const struct pawli_multi_key_name *name, unsigned states)
 
 /* ---- History ---- */
 
-/* Names that all have long queues are never free together. But if some waits were much shorter, the
- * acquire has one crowded name and bad luck with an ordinary one. Keeping that name would block all
- * its other callers, so each doubling of the ratio between the waits takes one more round. */
+/* Returns whether the acquire has started over so often that it should keep its names from now on.
+ * If all its names have long queues, they are never free together, and it would never finish.
+ *
+ * If some of its waits were much shorter than others, it probably has only one hot name, and found
+ * a quiet name busy by chance. Keeping the quiet name during a long wait would block that name's
+ * other callers. Each doubling of the ratio between the longest and the shortest wait therefore
+ * requires one more round. */
 static bool is_starving(const struct pawli_multi_key_fsm *fsm)
 {
     int n_rounds_needed = STARVING_ROUNDS_MIN;
@@ -72,7 +84,8 @@ void pawli_multi_key_fsm_update(struct pawli_multi_key_fsm *fsm, size_t index,
 {
     struct pawli_multi_key_name *name = &fsm->names[index];
 
-    /* An admitted name is known to be busy before the store replies. */
+    /* A name that had to wait inside the client is already known to be busy. When its request is
+     * finally sent, treat it as queued without waiting for the store's reply. */
     if (state == PAWLI_NAME_REQUESTED && is_in(name, BUSY))
         state = PAWLI_NAME_QUEUED;
     if (state == name->state)
@@ -91,7 +104,8 @@ void pawli_multi_key_fsm_update(struct pawli_multi_key_fsm *fsm, size_t index,
 
 /* ---- Decisions ---- */
 
-/* Returns the first name from `first` on that is in one of the states, or n_names. */
+/* Returns the lowest index from @first on whose name is in one of @states, or n_names if there is
+ * none. */
 static size_t find_name(const struct pawli_multi_key_fsm *fsm, size_t first, unsigned states)
 {
     while (first < fsm->n_names && !is_in(&fsm->names[first], states))
@@ -99,7 +113,7 @@ static size_t find_name(const struct pawli_multi_key_fsm *fsm, size_t first, uns
     return first;
 }
 
-/* Returns the name before `end` that has the most waiters. */
+/* Returns the index below @end of the name that has the most waiters. */
 static size_t find_busiest(const struct pawli_multi_key_fsm *fsm, size_t end)
 {
     size_t busiest = 0;
@@ -110,8 +124,10 @@ static size_t find_busiest(const struct pawli_multi_key_fsm *fsm, size_t end)
     return busiest;
 }
 
-/* A shard that is down must not stop the names on the others. Without shards, silence is nearly
- * always a stall of the whole store, in which a release would help nobody. */
+/* Returns how long an acquire keeps its names while the request for another name gets no reply.
+ * With shards the limit is short, because one dead shard must not block the names on healthy
+ * shards. Without shards the whole store has nearly always stalled, so a release would help
+ * nobody. */
 static int64_t silence_limit_ns(const struct pawli_multi_key_fsm *fsm)
 {
     return (fsm->has_shards ? PAWLI_STALLED_NS : LONG_STALL_NS) +
@@ -139,8 +155,9 @@ static struct pawli_multi_key_action decide_request(const struct pawli_multi_key
                                                     int64_t now_ns)
 {
     size_t next = find_name(fsm, 0, UNREQUESTED);
-    /* Two acquires that request free names together can each get some. Without the time to apply
-     * rule 2, both would fail where one of two tries succeeds. */
+    /* Two acquires that request the same free names in parallel can each get some of them. Near the
+     * wait timeout there is no time for one to release its share, so both would fail. Request the
+     * names one by one then, so that one of the two succeeds. */
     bool is_near_timeout =
         now_ns + RESOLVE_NS + RESOLVE_ROUND_TRIPS * fsm->slowest_reply_ns > fsm->deadline_ns;
 
@@ -151,9 +168,12 @@ static struct pawli_multi_key_action decide_request(const struct pawli_multi_key
     return request(next, fsm->n_names);
 }
 
-/* A whole crowd may need another name that stays busy. If each acquire found that out only after
- * its grant, the crowd would occupy a name that none of them can use. So in its first round, an
- * admitted acquire requests its earlier names first. If one is busy, rule 2 makes it wait there. */
+/* Chooses what to request when the name @admitted has finished waiting inside the client.
+ *
+ * Suppose that many acquires wait for name B, and all also need name A, which stays busy. If each
+ * noticed that only after getting B, they would keep B occupied without any work. So in its first
+ * round, an acquire first requests the names that sort before B. If A is busy, the acquire leaves
+ * the queue of B and waits for A. */
 static struct pawli_multi_key_action decide_admission(const struct pawli_multi_key_fsm *fsm,
                                                       size_t admitted, int64_t now_ns)
 {
@@ -162,17 +182,19 @@ static struct pawli_multi_key_action decide_admission(const struct pawli_multi_k
     return request(admitted, admitted + 1);
 }
 
-/* How long the acquire may keep earlier names while it waits for a busy one. */
+/* Returns how long the acquire may keep the names that sort before @busy while it waits for
+ * @busy. */
 static int64_t keep_limit_ns(const struct pawli_multi_key_fsm *fsm, size_t busy)
 {
     int n_earlier = fsm->names[find_busiest(fsm, busy)].n_waiters;
-    /* A client that has no other waiter cannot see a crowd, which may consist of many such clients.
-     */
+    /* A client sees only its own waiters. If this acquire is the only one, the busy name may still
+     * have many waiters in other processes, so keep the other names only briefly. */
     bool is_alone = n_earlier == 0 && fsm->names[busy].n_waiters <= 1;
     int64_t n_round_trips = is_alone ? LONE_KEEP_ROUND_TRIPS : KEEP_ROUND_TRIPS;
 
-    /* The busy name has clearly more waiters than the earlier ones. If each acquire in such a crowd
-     * kept an ordinary name for a while, that name would never be free. */
+    /* If the busy name has clearly more waiters than the names that sort before it, release those
+     * names at once. If each of its many waiters kept a quiet name for a while, the quiet name
+     * would never be free. */
     if (fsm->names[busy].state == PAWLI_NAME_DEFERRED ||
         fsm->names[busy].n_waiters >= n_earlier + CROWD_EXTRA_WAITERS)
         return 0;
@@ -193,8 +215,9 @@ struct pawli_multi_key_action pawli_multi_key_fsm_decide(const struct pawli_mult
         return decide_admission(fsm, admitted, now_ns);
     if (busy == none && silent == none)
         return decide_request(fsm, now_ns);
-    /* After the wait timeout, the next reply that shows a busy name ends the acquire. Abandoning a
-     * name could then only change a grant into a failure. */
+    /* After the wait timeout, only wait for the outstanding replies: they either complete the
+     * acquire, or end it as busy. Releasing a name now could only make an acquire fail that would
+     * have succeeded. */
     if (now_ns >= fsm->deadline_ns)
         return wait;
     if (busy != none && find_name(fsm, busy + 1, ACTIVE) != none)

@@ -1,3 +1,4 @@
+/* The valid ranges and the defaults of the client and lock options. */
 #include "core/options.h"
 
 #include <stdbool.h>
@@ -11,22 +12,24 @@
 
 #define SECOND_MS INT64_C(1000)
 #define MINUTE_MS (60 * SECOND_MS)
-/* Replies of 4 s must not cost the connection, because replacing it takes several more of them. Any
- * longer timeout delays the move away from a server that hangs. */
+/* The default command timeout. A slow server that replies in 4 s must keep its connection, because
+ * reconnecting would take several such round trips. A longer timeout would delay the switch away
+ * from a server that hangs. */
 #define REPLY_TIMEOUT_MS 4500
 
-/* Struct sizes in the first release, without trailing padding. */
+/* The sizes of the options structs in the first release, without trailing padding. No valid caller
+ * passes a smaller struct. */
 #define END_OF(type, member) (offsetof(type, member) + sizeof(((type *)0)->member))
 #define CLIENT_FIRST_SIZE END_OF(struct pawl_client_options, grace_ms)
 #define LOCK_FIRST_SIZE END_OF(struct pawl_lock_options, min_hold_ms)
 
-/* A duration and its valid values. */
+/* The valid values of one duration option, and its name for error messages. */
 struct duration {
     const char *name;
     int64_t min_ms;
     int64_t max_ms;
-    bool allows_unlimited; /* PAWL_FOREVER or PAWL_UNLIMITED */
-    bool allows_zero;      /* PAWL_NO_WAIT or PAWL_NO_GRACE, because 0 selects the default */
+    bool allows_unlimited; /* accepts PAWL_FOREVER or PAWL_UNLIMITED */
+    bool allows_zero;      /* accepts PAWL_NO_WAIT or PAWL_NO_GRACE, which stand for 0 ms */
 };
 
 static const struct duration lease_rule = { "lease", PAWL_LEASE_MIN_MS, PAWL_LEASE_MAX_MS, false,
@@ -39,7 +42,8 @@ static const struct pawl_client_options default_times = { .lease_ms = 30 * SECON
                                                           .max_hold_ms = 3 * MINUTE_MS,
                                                           .grace_ms = 5 * SECOND_MS };
 
-/* Replaces *value_ms by the effective duration, in which 0 means 0 ms. */
+/* Checks *value_ms against @rule. Replaces 0 by @default_ms, and PAWL_NO_WAIT or PAWL_NO_GRACE by
+ * 0. */
 static int read_duration(const struct duration *rule, int64_t default_ms, int64_t *value_ms)
 {
     if (*value_ms == 0) {
@@ -68,8 +72,9 @@ int pawli_lease_ms_read(int64_t default_ms, int64_t *lease_ms)
     return read_duration(&lease_rule, default_ms, lease_ms);
 }
 
-/* The lease must not exceed the maximum hold time. If the caller sets only one of them, the default
- * of the other is adjusted to fit. */
+/* Validates the durations of a lock and fills in their defaults. The lease must not exceed the
+ * maximum hold time, so if the caller sets only one of the two, the default of the other is
+ * adjusted to fit. */
 static int read_lock_times(const struct pawl_client_options *defaults, int64_t *lease_ms,
                            int64_t *max_hold_ms, int64_t *wait_ms, int64_t *grace_ms)
 {
@@ -122,7 +127,8 @@ static int flags_check(unsigned flags, unsigned known)
     return pawli_fail(PAWL_EINVAL, "flags=0x%x: 0x%x is not a known flag", flags, flags & ~known);
 }
 
-/* The name is sent to the store to label the connections, and some stores reject spaces in it. */
+/* Validates the client's name. It is sent to the store to label the connections, and some stores
+ * reject spaces in it. */
 static int name_check(const char *name)
 {
     size_t len = strlen(name);
@@ -152,8 +158,9 @@ static int texts_check(const struct pawl_client_options *opts)
     return opts->name == NULL ? 0 : name_check(opts->name);
 }
 
-/* Copies a caller's struct into the zeroed ret_known. An older struct has at least first_size
- * bytes. In a newer one, all bytes beyond known_size must be zero. */
+/* Copies an options struct, which may come from another version of pawl.h, into the zeroed
+ * @ret_known. A struct from an older version has at least @first_size bytes. In one from a newer
+ * version, all bytes beyond @known_size must be zero, so that no option is silently ignored. */
 static int copy_struct(const void *given, size_t given_size, size_t first_size, size_t known_size,
                        void *ret_known)
 {

@@ -6,15 +6,18 @@
 
 #include <pawl.h>
 
-/* These functions return 0, or PAWL_ERANGE or PAWL_EINVAL and set the error detail. */
+/* All functions in this file return 0 on success. For invalid options they return PAWL_ERANGE or
+ * PAWL_EINVAL, and set the error detail. */
 
 /* Copies the caller's options, which may be NULL or from another version of pawl.h. */
 int pawli_client_options_copy(const struct pawl_client_options *opts,
                               struct pawl_client_options *ret_opts);
-/* Validates the options and fills in the defaults. Afterwards a duration of 0 means 0 ms. */
+/* Validates the options and fills in the defaults. PAWL_NO_WAIT and PAWL_NO_GRACE become 0, so
+ * afterwards a duration of 0 means 0 ms and no longer "use the default". */
 int pawli_client_options_resolve(struct pawl_client_options *opts);
 
-/* Does both for lock options. The defaults are those of the resolved client options. */
+/* Copies and validates the caller's lock options, which may be NULL. Durations that are not set get
+ * their values from @client, whose own defaults must already be filled in. */
 int pawli_lock_options_read(const struct pawl_lock_options *opts,
                             const struct pawl_client_options *client,
                             struct pawl_lock_options *ret_opts);

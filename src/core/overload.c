@@ -1,3 +1,4 @@
+/* Detects an overloaded lock from the timeouts and cancellations of its waiters. */
 #include "core/overload.h"
 
 #include <stdbool.h>
@@ -8,17 +9,19 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 
-/* An overload is a series of at least this many waiters that give up. */
+/* A lock counts as overloaded once this many waiters have given up in close succession. */
 #define SERIES_MIN 4
-/* Waiters that give up within this time count as one: they were one burst. */
+/* Waiters that give up within this time count as one, so that a single burst of timeouts does not
+ * look like a lasting overload. */
 #define BURST_NS (25 * PAWLI_NS_PER_MS)
-/* A longer gap ends the series. */
+/* An overload ends, and counting starts again, when no waiter has given up for this long. */
 #define GAP_MAX_NS (2000 * PAWLI_NS_PER_MS)
 
 void pawli_overload_record_give_up(struct pawli_overload *overload, int64_t now_ns, int64_t age_ns,
                                    int64_t first_age_ns)
 {
-    /* A waiter that leaves far behind the first one wastes no handoff. */
+    /* Ignore a waiter that gives up much younger than the oldest one. It was not near the front of
+     * the queue, so the lock was not about to be passed to it in vain. */
     if (age_ns < first_age_ns - first_age_ns / 5)
         return;
     overload->give_up_age_ns = age_ns;
@@ -30,8 +33,9 @@ void pawli_overload_record_give_up(struct pawli_overload *overload, int64_t now_
     overload->gave_up_ns = now_ns;
 }
 
-/* The windows of many clients can add up to a queue that is too long even for a new waiter. So each
- * client aims at a wait in the store of an eighth to a quarter of the time that a waiter has. */
+/* Adjusts the window: the number of waiters that this client queues in the store. With many
+ * clients, the combined queue can be so long that even a new waiter times out in it. So each client
+ * aims at a wait in the store of an eighth to a quarter of the time after which waiters give up. */
 void pawli_overload_adapt_window(struct pawli_overload *overload, int64_t queued_ns, bool granted)
 {
     if (overload->give_up_age_ns == 0)
@@ -45,7 +49,8 @@ void pawli_overload_adapt_window(struct pawli_overload *overload, int64_t queued
 bool pawli_overload_prefers_newest(const struct pawli_overload *overload, int64_t now_ns,
                                    int64_t first_age_ns)
 {
-    /* A waiter that has clearly outlasted the others is not about to leave, and must not starve. */
+    /* If the oldest waiter has waited clearly longer than those that gave up, it has a longer
+     * timeout and is not about to leave. Serve it first, so that it does not starve. */
     if (first_age_ns > overload->give_up_age_ns + overload->give_up_age_ns / 8)
         return false;
     return overload->n_give_ups == SERIES_MIN && now_ns - overload->gave_up_ns <= GAP_MAX_NS;

@@ -1,3 +1,4 @@
+/* Computes how long a holder may trust its lease, allowing for clock drift. */
 #include "core/validity.h"
 
 #include <stdbool.h>
@@ -7,18 +8,22 @@
 #include "platform/platform.h"
 
 #define MARGIN_MS INT64_C(50)
-/* With the defaults, an overloaded lock keeps its queue in the store below 1.25 s (overload.c). If
- * that were not recent, each handoff would need another request, and the queue would grow. */
+/* A waiter may use a grant without renewing it if its last request is younger than 1/15 of the
+ * lease and than 2 s. This must cover the time in the store's queue during an overload, which by
+ * default is up to 1.25 s (overload.c). Otherwise each grant would need an extra request, and the
+ * queue would grow further. */
 #define RECENT_PROOF_DIVISOR 15
 #define RECENT_PROOF_MAX_MS 2000
 
-/* Drift depends on the remaining time, not on the lease. If the maximum hold caps a one-hour lease
- * at a few seconds, an hour's drift would consume all of it. */
+/* Returns the safety margin for a lock that has @left_ms to live. Clock drift is computed from
+ * @left_ms and not from the lease: if the maximum hold time cuts a one-hour lease to a few seconds,
+ * the drift of a whole hour would leave no usable time. */
 static int64_t margin_ns(int64_t lease_ms, int64_t left_ms)
 {
     int64_t tenth_ns = lease_ms * PAWLI_NS_PER_MS / 10;
     int64_t jitter_ns = MARGIN_MS * PAWLI_NS_PER_MS;
-    int64_t drift_ns = left_ms * PAWLI_NS_PER_MS / 1000 + PAWLI_NS_PER_MS; /* 2 x 500 ppm */
+    /* Each of the two clocks, the client's and the store's, may drift by 500 ppm. */
+    int64_t drift_ns = left_ms * PAWLI_NS_PER_MS / 1000 + PAWLI_NS_PER_MS;
 
     return MAX(MIN(jitter_ns, tenth_ns), drift_ns);
 }

@@ -1,3 +1,4 @@
+/* Decides which errors an acquire retries, when it times out, and with which result. */
 #include "core/wait_policy.h"
 
 #include <stdbool.h>
@@ -10,7 +11,8 @@
 
 bool pawli_wait_retries(int error, bool try_once, bool maybe_granted)
 {
-    if (error == PAWL_EVERSION) /* only an upgrade helps */
+    /* A retry cannot fix an unsupported version. Retry only to resolve a possible earlier grant. */
+    if (error == PAWL_EVERSION)
         return maybe_granted;
     switch (pawl_result_class(error)) {
     case PAWL_CLASS_INDETERMINATE:
@@ -51,7 +53,8 @@ int pawli_wait_timeout_result(const struct pawli_wait_status *status, int64_t no
 
     if (status->error == 0)
         return status->saw_busy && !stalled ? PAWL_EBUSY : PAWL_EINDETERMINATE;
-    /* An error of any other class would promise that nothing was executed. */
+    /* If the store may have granted the lock, do not return an error such as PAWL_ECONNECT, whose
+     * class promises the caller that the request was not executed. */
     if (status->maybe_granted && pawl_result_class(status->error) != PAWL_CLASS_INDETERMINATE)
         return PAWL_EINDETERMINATE;
     return status->error;

@@ -8,39 +8,43 @@
 
 #include "platform/platform.h"
 
-/* A request that has had no reply for two round trips and this time suggests an outage. */
+/* A request counts as stalled, which suggests an outage, when it has had no reply for this time
+ * plus two round trips. */
 #define PAWLI_STALLED_NS (200 * PAWLI_NS_PER_MS)
-/* A waiter needs a reply from this last part of its wait. A silent store that is not asked looks
- * the same as a busy lock. */
+/* A waiter sends a request this long before its wait timeout, to check that the store is alive. To
+ * a waiter that only listens, a dead store would look the same as a busy lock. */
 #define PAWLI_PROBE_NS (500 * PAWLI_NS_PER_MS)
 
 /* What an acquire knows when its wait timeout expires. */
 struct pawli_wait_status {
     bool saw_busy;            /* a reply showed that the lock was not available */
-    int error;                /* of the last completed request or of the connection, or 0 */
+    int error;                /* error of the last completed request or of the connection, or 0 */
     int64_t pending_since_ns; /* since when a reply is outstanding, or PAWLI_NEVER */
-    int64_t round_trip_ns;    /* of the last reply */
-    bool maybe_granted;       /* the store may have granted the lock without a reply */
+    int64_t round_trip_ns;    /* how long the last completed request took */
+    bool maybe_granted;       /* the store may have granted the lock, but no reply said so */
 };
 
-/* Whether an acquire goes on after @error. An acquire that does not wait (@try_once) retries only
- * to find out whether it has the lock. */
+/* Returns whether an acquire retries after @error. An acquire that does not wait (@try_once)
+ * retries only if the store may have granted the lock, to find out whether it did. */
 bool pawli_wait_retries(int error, bool try_once, bool maybe_granted);
 
-/* Whether @error means that no usable server was reached, and that this may soon change. An acquire
- * that does not wait treats it like a waiter, for a limited time. */
+/* Returns whether @error means that no usable server was reached, as during a restart or a
+ * failover. Even an acquire that does not wait for a busy lock retries such errors for a limited
+ * time. */
 bool pawli_wait_found_no_server(int error);
 
-/* When an acquire times out, given what it has seen so far. The wait timeout (@deadline_ns) limits
- * only queueing, because a short wait must not fail where a try would succeed. So the acquire goes
- * on until @attempt_until_ns while a try would: no reply has shown that the lock is busy, and the
- * last @error is 0, or is one that a try retries. @searches: a try would look for another server.
- */
+/* Returns when an acquire times out. That is normally @deadline_ns, its wait timeout.
+ *
+ * A short wait must not fail on a slow store where a try (PAWL_NO_WAIT) would succeed. So the
+ * acquire continues until @attempt_until_ns, the time limit of a try, if no reply has shown that
+ * the lock is busy, and the last @error is 0 or one that a try would retry. @searches says that a
+ * try would still look for another server after this error. */
 int64_t pawli_wait_deadline_ns(int64_t deadline_ns, int64_t attempt_until_ns, bool found_busy,
                                int error, bool searches, bool maybe_granted);
 
-/* When a waiter must send a request at the latest, if the store last replied at @replied_ns.
- * PAWLI_NEVER if that reply is recent enough, or if there is no deadline. */
+/* Returns when a waiter must send a request to check that the store is alive, so that its timeout
+ * can be reported as "busy" and not as an outage. Returns PAWLI_NEVER if the last reply, at
+ * @replied_ns, is close enough to the deadline, or if there is no deadline. */
 int64_t pawli_wait_probe_ns(int64_t deadline_ns, int64_t replied_ns);
 
 /* The result at the wait timeout: PAWL_EBUSY only if the lock was busy and the store still

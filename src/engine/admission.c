@@ -1,3 +1,8 @@
+/* Keeps excess waiters for a lock inside the client, and decides when each may go to the store.
+ *
+ * Such a deferred waiter sends no request of its own. It must still learn whether its owner already
+ * holds the lock, and whether its timeout means "busy" or an outage. One shared query per lock, the
+ * probe, provides both facts. */
 #include "engine/admission.h"
 
 #include <stdbool.h>
@@ -22,18 +27,22 @@
 #include "util/map.h"
 #include "util/timers.h"
 
-/* Readers, and callers of a semaphore with free permits, do not wait for each other. This many of
- * them are requested at a time. */
+/* The most acquires of one name that may await their first reply at once. It matters for readers
+ * and for a semaphore with free permits, which do not block each other and so may exceed
+ * PAWL_FIFO_WAITERS. */
 #define UNDECIDED_MAX 256
-/* Consecutive readers enter together. If few were queued, a writer in another client would let only
- * those few in between two of its turns. */
+/* The most readers of one name that a client queues in the store. The limit is high because
+ * consecutive readers get the lock together. With a low limit, only a few readers would get in
+ * between two grants to another client's writers. */
 #define READERS_MAX 1024
-/* A timeout is "busy" only after a reply within this time and two round trips, as for a waiter in
- * the store. */
+/* How long a reply that showed the lock as held stays valid, in addition to two round trips. A
+ * waiter that times out inside the client reports PAWL_EBUSY if there is such a recent reply.
+ * Waiters in the store use the same limit. */
 #define BUSY_TRUSTED_NS (PAWLI_PROBE_NS + PAWLI_STALLED_NS)
 
-/* A probe reads the lock's holders on behalf of all deferred waiters. It tells a busy lock from an
- * outage, and finds the waiters whose owner holds the lock through another client. */
+/* Times between probes. A probe is one query for the lock's holders, on behalf of all waiters
+ * inside the client. It distinguishes a busy lock from an outage, and finds the waiters whose owner
+ * holds the lock through another client. */
 #define PROBE_INTERVAL_NS (300 * PAWLI_NS_PER_MS)
 #define PROBE_INTERVAL_URGENT_NS (10 * PAWLI_NS_PER_MS)
 #define PROBE_INTERVAL_IDLE_NS (2000 * PAWLI_NS_PER_MS)
@@ -41,39 +50,50 @@
 
 /* This client's pending acquires of one name. */
 struct pawli_local_queue {
-    unsigned refs; /* one per waiter, and one for a probe in flight */
+    unsigned refs; /* one per waiter, and one while a query to the store is in flight */
     struct pawl_client *client;
     struct pawli_name *name;
     struct pawli_map_node node;
     struct pawli_timer timer;
     struct pawli_overload overload;
 
-    struct pawli_list admitted; /* ADMITTED and IN_STORE */
+    struct pawli_list admitted; /* waiters that were allowed to go to the store */
     int n_admitted;
     int n_blocked;
-    bool is_contended; /* the last acquire that the store has decided had to wait */
+    /* The store has reported the lock as busy. Cleared by a grant while no waiter is blocked. */
+    bool is_contended;
 
-    struct pawli_list deferred;             /* in order of arrival */
-    struct pawli_list reentering;           /* deferred, but their owners have the lock */
-    int n_deferred;                         /* in both lists */
-    int n_deferred_writers, n_near_timeout; /* of those */
-    struct pawli_list overdue;              /* deferred waiters whose timeout waits for a reply */
-    struct pawli_map by_owner;              /* deferred waiters that may re-enter */
+    struct pawli_list deferred; /* waiters inside the client, oldest first */
+    /* Waiters inside the client whose owner seems to hold the lock already. They are admitted
+     * first, regardless of the limit. */
+    struct pawli_list reentering;
+    int n_deferred; /* waiters in `deferred` and `reentering` together */
+    /* How many of the waiters inside the client want the lock exclusively, and how many are about
+     * to time out. */
+    int n_deferred_writers, n_near_timeout;
+    /* Waiters that are past their wait timeout, but cannot return PAWL_EBUSY until a reply shows
+     * that the lock is busy. */
+    struct pawli_list overdue;
+    /* The waiters inside the client that have an explicit owner, indexed to find re-entries. */
+    struct pawli_map by_owner;
 
     int64_t busy_ns; /* when a reply last showed that the lock is busy */
-    int error;       /* of a request that has failed since then, or 0 */
+    int error;       /* the error of a request that has failed since busy_ns, or 0 */
     char *detail;
     int64_t held_ns; /* when a reply last showed that the lock has holders */
 
     struct pawli_query probe;
     bool is_probing;
-    /* Among the waiters that came since the last probe was sent. */
+    /* Whether a waiter with an explicit owner, or with one from pawl_owner_parse(), has arrived
+     * since the lock's holders were last queried. It may be a re-entry, so another query is due. */
     bool has_new_owner, has_imported_owner;
-    int n_inconclusive; /* probes that needed a reply, since busy_ns */
+    int n_inconclusive; /* queries sent to the store since a reply last showed the lock as busy */
     int64_t probe_sent_ns;
-    int64_t round_trip_ns; /* of the last probe that needed a reply, or 0 */
-    bool seems_slow;       /* the last acquire that found the lock busy took long, or was retried */
-    int64_t holders_read_ns; /* when the last successful probe was sent */
+    int64_t round_trip_ns; /* duration of the last query that had to reach the store, or 0 */
+    /* The last acquire that found the lock busy took over 200 ms to do so. The store may be slow,
+     * so its round trip should be measured. */
+    bool seems_slow;
+    int64_t holders_read_ns; /* when the last successful query for the holders was sent */
 };
 
 static struct pawli_admission *waiter_at(struct pawli_list *link)
@@ -93,26 +113,29 @@ static void queue_unref(struct pawli_local_queue *queue)
     free(queue);
 }
 
-/* ---- What to do next ---- */
+/* ---- Choosing the next waiter to admit, and when to query the store ---- */
 
+/* Returns whether the client may send one more acquire like @hold to the store. */
 static bool has_room(const struct pawli_local_queue *queue, const struct pawli_hold *hold,
                      bool is_overloaded)
 {
     int window = is_overloaded ? queue->overload.window : PAWL_FIFO_WAITERS;
 
-    /* A semaphore's queue moves faster, and each change of the client at its front costs requests.
-     */
+    /* A semaphore may queue twice as many waiters in the store. Its queue moves faster, and it
+     * costs extra requests each time that the front of the queue passes to another client. */
     if (queue->n_admitted < (hold->limit > 1 ? 2 * window : window))
         return true;
     if (queue->n_admitted - queue->n_blocked >= UNDECIDED_MAX)
         return false;
     if (hold->mode != PAWL_MODE_SHARED)
         return !queue->is_contended && queue->n_admitted < hold->limit;
-    /* If the newest go first, readers would take all places from this client's writers. */
+    /* During an overload the newest waiters go first, so a stream of new readers would starve this
+     * client's waiting writers. Readers then do not get their higher limit. */
     return queue->n_admitted < READERS_MAX && !(is_overloaded && queue->n_deferred_writers > 0);
 }
 
-/* Whether the hold could overtake a conflicting acquire on its way to the store. */
+/* Returns whether @hold, if sent now, could join the store's queue ahead of an earlier conflicting
+ * acquire that is still in flight. That would break the order of arrival. */
 static bool could_overtake(const struct pawli_local_queue *queue, const struct pawli_hold *hold)
 {
     if (!queue->client->store->reorders_acquires)
@@ -125,7 +148,7 @@ static bool could_overtake(const struct pawli_local_queue *queue, const struct p
     return false;
 }
 
-/* Returns the waiter to admit now, or NULL. */
+/* Returns the waiter that may leave the local queue and go to the store now, or NULL. */
 static struct pawli_admission *next_to_admit(const struct pawli_local_queue *queue)
 {
     int64_t now_ns = pawli_boot_ns();
@@ -146,10 +169,12 @@ static struct pawli_admission *next_to_admit(const struct pawli_local_queue *que
     return has_room(queue, next->hold, is_overloaded) ? next : NULL;
 }
 
-/* When the waiters need a new reply, to know whether the lock is still busy. */
+/* Returns when the waiters inside the client next need a reply from the store, to know at their
+ * timeout whether the lock is still busy. 0 means at once. */
 static int64_t reply_due_ns(const struct pawli_local_queue *queue)
 {
-    /* A probe just before the first timeout would get its reply too late to show the round trip. */
+    /* If the store seems slow, measure its round trip now. The result of a timeout depends on that
+     * time, and a query sent just before the first timeout would be answered too late. */
     if (queue->seems_slow && queue->round_trip_ns == 0)
         return 0;
     if (queue->n_near_timeout == 0)
@@ -164,17 +189,21 @@ static int64_t next_probe_ns(const struct pawli_local_queue *queue)
 
     if (queue->is_probing || queue->n_deferred == 0)
         return PAWLI_NEVER;
-    /* The last probes have not helped, as during an outage or a recovery period. */
+    /* Many queries in a row have not shown the lock as busy, as during an outage. Fall back to the
+     * regular interval, so that urgent queries do not flood the store. */
     if (queue->n_inconclusive >= INCONCLUSIVE_MAX)
         return regular_ns;
     if (queue->has_new_owner)
         due_ns = MIN(due_ns, regular_ns);
-    else if (queue->by_owner.n > 0) /* an owner can get the lock elsewhere at any time */
+    else if (queue->by_owner.n > 0)
+        /* Keep checking, because a waiter's owner can get the lock through another client at any
+         * time. The waiter must then re-enter instead of waiting. */
         due_ns = MIN(due_ns, queue->probe_sent_ns + PROBE_INTERVAL_IDLE_NS);
     return MAX(due_ns, queue->probe_sent_ns + PROBE_INTERVAL_URGENT_NS);
 }
 
-/* Waiters are admitted only by the timer, so that no call from the engine calls the engine back. */
+/* Sets the queue's timer for admitting the next waiter or querying the store. Waiters are admitted
+ * only from this timer, so that their callbacks never run inside a call from handle.c. */
 static void schedule_queue_timer(struct pawli_local_queue *queue)
 {
     if (queue->n_deferred > 0)
@@ -196,7 +225,9 @@ static void mark_reentering(struct pawli_admission *waiter)
     pawli_list_append(&waiter->queue->reentering, &waiter->link);
 }
 
-/* The hash is enough: the store decides whether a waiter really re-enters. */
+/* Marks the waiters of @owner, which holds the lock, as re-entries that skip the local queue.
+ * Comparing hashes is enough: after a collision a waiter only goes to the store early, and the
+ * store decides whether it really re-enters. */
 static void mark_waiters_of(struct pawli_local_queue *queue, const char *owner)
 {
     struct pawli_map_node *node =
@@ -213,7 +244,8 @@ static void mark_waiters_of_holders(struct pawli_local_queue *queue,
         mark_waiters_of(queue, info->holders[i]->owner);
     if (info->holders_len == info->n_holders)
         return;
-    /* The store has not named all holders, so any of these waiters may be a re-entry. */
+    /* The reply lists only some of the holders, so any waiter with an explicit owner may be a
+     * re-entry. Send them all to the store, or an owner could wait for its own lock. */
     FOR_EACH_SAFE (struct pawli_admission, waiter, &queue->deferred, link) {
         if (waiter->may_reenter)
             mark_reentering(waiter);
@@ -257,7 +289,8 @@ static void on_probed(struct pawli_query *probe, int result, const char *detail)
         mark_waiters_of_holders(queue, probe->info);
     if (result == 0 && probe->needs_reply) {
         queue->held_ns = pawli_boot_ns();
-        /* A lock that readers hold, or a semaphore, is busy only if somebody has to wait. */
+        /* Having holders does not make a shared lock or a semaphore busy. Count the lock as busy
+         * only if the store is also making one of this client's acquires wait. */
         if (queue->n_blocked > 0)
             record_busy(queue);
     }
@@ -292,15 +325,18 @@ static bool is_reentry_ruled_out(const struct pawli_admission *waiter)
            (!waiter->may_reenter || waiter->queue->holders_read_ns >= waiter->arrived_ns);
 }
 
-/* Whether a try in place of this waiter would have found the lock busy. */
+/* Returns whether the lock is known to have been unavailable to this waiter. Either the store told
+ * the waiter so, or the lock was seen busy after the waiter arrived and the waiter is no
+ * re-entry. */
 static bool found_busy(const struct pawli_admission *waiter)
 {
     return waiter->is_blocked ||
            (is_reentry_ruled_out(waiter) && waiter->queue->busy_ns > waiter->arrived_ns);
 }
 
-/* Whether the store has had the time to show that the lock is busy. It has not if this process was
- * paused until just now, and that must not look like an outage. */
+/* Returns whether requests were sent long enough ago that the store should have shown the lock as
+ * busy by now. If this process was paused until just now, nothing was sent, and the lack of replies
+ * must not be reported as an outage. */
 static bool had_time_to_reply(const struct pawli_admission *waiter)
 {
     const struct pawli_local_queue *queue = waiter->queue;
@@ -321,7 +357,8 @@ static bool is_still_busy(const struct pawli_admission *waiter)
     return queue->is_contended && is_reentry_ruled_out(waiter) && !had_time_to_reply(waiter);
 }
 
-/* Returns PAWL_EBUSY only if the lock was busy and the store still replies. */
+/* Returns the result for a waiter that has timed out: PAWL_EBUSY if the lock was busy and the store
+ * still replies, and otherwise an error. */
 static int timeout_result(const struct pawli_admission *waiter, const char **ret_detail)
 {
     const struct pawli_local_queue *queue = waiter->queue;
@@ -344,8 +381,9 @@ static int timeout_result(const struct pawli_admission *waiter, const char **ret
     return PAWL_EBUSY;
 }
 
-/* A short wait must not fail where a try would succeed. So until a reply shows that the lock is
- * busy, the waiter gets as much time as a try. */
+/* Ends the wait of a waiter that is still inside the client. If no reply has shown yet that the
+ * lock is busy, the wait is extended to the time limit of a try (PAWL_NO_WAIT). Otherwise a short
+ * wait could fail on a free lock that a try would have got. */
 static void on_wait_timeout(struct pawli_timer *timer)
 {
     struct pawli_admission *waiter = PAWLI_CONTAINER(timer, struct pawli_admission, timer);
@@ -354,19 +392,21 @@ static void on_wait_timeout(struct pawli_timer *timer)
     int result;
 
     if (!found_busy(waiter) && pawli_boot_ns() < waiter->hold->attempt_until_ns) {
-        pawli_list_remove(&waiter->overdue_link); /* a slow login can postpone the time again */
+        /* The waiter may already be in the list, if a slow login has extended its time limit. */
+        pawli_list_remove(&waiter->overdue_link);
         pawli_list_append(&queue->overdue, &waiter->overdue_link);
         pawli_loop_timer_set(queue->client->loop, timer, waiter->hold->attempt_until_ns);
         schedule_queue_timer(queue);
         return;
     }
     result = timeout_result(waiter, &detail);
-    queue->refs++; /* keeps the detail */
+    queue->refs++; /* the queue may own `detail`, so it must outlive the callback */
     waiter->resume(waiter, result, detail);
     queue_unref(queue);
 }
 
-/* A silent store that is not asked looks the same as a busy lock. */
+/* Runs shortly before a waiter's timeout, and makes the queue query the store. Without a recent
+ * reply, the timeout could not distinguish a dead store from a busy lock. */
 static void on_timeout_near(struct pawli_timer *timer)
 {
     struct pawli_admission *waiter = PAWLI_CONTAINER(timer, struct pawli_admission, timer);
@@ -441,7 +481,8 @@ static struct pawli_local_queue *find_queue(struct pawl_client *client,
     return NULL;
 }
 
-/* A new queue has no references. Returns NULL if there is no memory. */
+/* Returns the local queue for @name, creating it if needed, or NULL if there is no memory. A new
+ * queue has a reference count of 0, so the caller must add a reference. */
 static struct pawli_local_queue *find_or_add_queue(struct pawl_client *client,
                                                    struct pawli_name *name)
 {
@@ -547,7 +588,9 @@ bool pawli_admission_timed_out_busy(const struct pawli_admission *waiter)
 
     if (waiter->state != PAWLI_ADMISSION_IN_STORE)
         return false;
-    if (waiter->admitted_ns == waiter->arrived_ns && waiter->queue->n_deferred == 0) /* no crowd */
+    /* If this waiter went straight to the store and nobody waits inside the client, admission
+     * control has not delayed anything, and the backend's result stands. */
+    if (waiter->admitted_ns == waiter->arrived_ns && waiter->queue->n_deferred == 0)
         return false;
     timeout_ns = MAX(hold->deadline_ns, waiter->is_blocked ? 0 : hold->attempt_until_ns);
     return pawli_boot_ns() >= timeout_ns && timeout_result(waiter, &detail) == PAWL_EBUSY;
@@ -584,8 +627,9 @@ void pawli_admission_leave(struct pawli_admission *waiter, int result, const cha
 
     if (waiter->state == PAWLI_ADMISSION_NONE)
         return;
-    /* If the crowd slows the store down, its timeouts become errors. They must count too, or
-     * overload control would switch itself off when it is needed most. */
+    /* Count every waiter that gave up, including one that timed out with an error. An overload can
+     * slow the store so much that timeouts become errors. Ignoring those would switch overload
+     * control off when it is needed most. */
     if (result == PAWL_EBUSY || result == PAWL_ECANCELED ||
         (result < 0 && pawli_boot_ns() >= waiter->hold->deadline_ns))
         record_give_up(queue, waiter);

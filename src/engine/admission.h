@@ -1,6 +1,9 @@
-/* Admission control: limits how many acquires of one name a client has in the store. The others
- * wait in a local queue, where they cost the store nothing. Every grant still comes from the store,
- * so nothing here affects mutual exclusion. See docs/overload.md. Loop only.
+/* Admission control: limits how many of a client's acquires of one name wait in the store. Further
+ * acquires are deferred: they wait in a local queue, where they cost the store nothing, until they
+ * are admitted. Every grant still comes from the store, so nothing here affects mutual exclusion.
+ * See docs/overload.md.
+ *
+ * All functions run on the event loop. A waiter goes through one of these sequences of states:
  *
  *     NONE -> IN_STORE -> NONE
  *     NONE -> DEFERRED -> ADMITTED -> IN_STORE -> NONE
@@ -20,20 +23,24 @@
 
 enum pawli_admission_state {
     PAWLI_ADMISSION_NONE,
-    PAWLI_ADMISSION_DEFERRED, /* waits in the local queue */
-    PAWLI_ADMISSION_ADMITTED, /* only during resume, which must enter the store or leave */
-    PAWLI_ADMISSION_IN_STORE  /* the backend is acquiring the hold */
+    PAWLI_ADMISSION_DEFERRED, /* waits inside the client, and has sent no request */
+    /* May send its request. This state lasts only during the resume callback, which must either
+     * start the acquire in the store or withdraw the waiter. */
+    PAWLI_ADMISSION_ADMITTED,
+    PAWLI_ADMISSION_IN_STORE /* the backend is acquiring the lock from the store */
 };
 
-/* One acquire of one name that may have to wait. */
+/* A waiter: the state that admission control keeps for one acquire of one name. */
 struct pawli_admission {
     const struct pawli_hold *hold;
-    bool may_reenter;        /* the caller gave the owner, which may therefore have other holds */
-    bool has_imported_owner; /* from pawl_owner_parse(), so a re-entry is likely */
-    /* Ends a deferral: with 0 the acquire may go on, and otherwise it has timed out. */
+    bool may_reenter; /* the application passed an owner, which may already hold the lock */
+    /* The owner came from pawl_owner_parse(), so it probably holds the lock in another process. */
+    bool has_imported_owner;
+    /* Called when the wait inside the client ends. With result 0, the acquire may send its request.
+     * Any other result means that it has timed out, and must fail with that result. */
     void (*resume)(struct pawli_admission *waiter, int result, const char *detail);
 
-    /* Private to admission.c, and zero at first. */
+    /* The remaining members are private to admission.c, and must start as zero. */
     enum pawli_admission_state state;
     struct pawli_local_queue *queue;
     struct pawli_list link;
@@ -43,40 +50,49 @@ struct pawli_admission {
     int64_t arrived_ns;
     int64_t admitted_ns;
     bool is_near_timeout;
-    bool is_reentering; /* its owner was seen among the holders */
-    bool is_blocked;    /* the store has reported that it has to wait */
+    bool is_reentering; /* the waiter's owner seems to hold the lock, so it skips the queue */
+    bool is_blocked;    /* the store has replied to this waiter that the lock is busy */
 };
 
-/* Whether a new acquire of this hold has to wait in the client. */
+/* Returns whether the client already has its limit of waiters for this lock in the store, so that a
+ * new acquire has to wait inside the client. */
 bool pawli_admission_is_full(struct pawl_client *client, const struct pawli_hold *hold);
 
-/* How many of this client's acquires are known to wait for the name, here or in the store. */
+/* Returns how many of this client's acquires are known to wait for @name, inside the client or in
+ * the store. */
 int pawli_admission_count_waiters(struct pawl_client *client, const struct pawli_name *name);
 
-/* Adds the waiter to the local queue. Returns 0, PAWL_EQUEUEFULL or PAWL_ENOMEM. */
+/* Makes the waiter wait inside the client until its resume callback runs. Call it only if
+ * pawli_admission_is_full(). Returns 0, PAWL_EQUEUEFULL or PAWL_ENOMEM. */
 int pawli_admission_defer(struct pawl_client *client, struct pawli_admission *waiter);
 
-/* Call it right before the backend's acquire. Returns 0 or PAWL_ENOMEM. */
+/* Counts the waiter toward the client's limit of waiters in the store. Call it right before the
+ * backend's acquire. Returns 0 or PAWL_ENOMEM. */
 int pawli_admission_enter_store(struct pawl_client *client, struct pawli_admission *waiter);
 
-/* The backend has found the lock busy. */
+/* Records that the store has reported the lock as busy to this waiter. */
 void pawli_admission_set_blocked(struct pawli_admission *waiter);
 
-/* A waiter can be admitted too shortly before its timeout to get a reply, and the backend then
- * reports an error. Returns true if it has timed out, and the replies to the rest of its crowd show
- * that the lock is only busy. */
+/* Returns whether the backend's error for this waiter should be reported as PAWL_EBUSY. A waiter
+ * that waited inside the client may send its request too shortly before its timeout to get a reply.
+ * That is no outage if the replies to the client's other waiters show that the lock is just
+ * busy. */
 bool pawli_admission_timed_out_busy(const struct pawli_admission *waiter);
 
-/* The waiter leaves for a reason that says nothing about this lock. Allowed in every state. */
+/* Removes the waiter without counting it for overload detection, as when a multi-key acquire gives
+ * up this name. Allowed in every state. */
 void pawli_admission_withdraw(struct pawli_admission *waiter);
 
-/* The acquire has this result. Allowed in every state. */
+/* Removes a waiter whose acquire has ended, and uses its @result to detect an overload or an
+ * outage. Allowed in every state. */
 void pawli_admission_leave(struct pawli_admission *waiter, int result, const char *detail);
 
-/* A hold was granted, so its owner's deferred waiters can re-enter. */
+/* Call it after a grant. Other acquires of the same owner that wait inside the client are
+ * re-entries from now on, so they skip the queue. */
 void pawli_admission_admit_owner(struct pawl_client *client, const struct pawli_hold *granted);
 
-/* Whether invariant 12 of invariants.h holds for this deferred waiter. */
+/* For the invariant checks (rule 12 in invariants.h). Returns false if this waiter is stuck inside
+ * the client: it needs to be admitted, or needs a query to the store, and neither is scheduled. */
 bool pawli_admission_makes_progress(const struct pawli_admission *waiter);
 
 #endif

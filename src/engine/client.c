@@ -1,4 +1,4 @@
-/* The life cycle of a client. */
+/* The life cycle of a client: opening the store, waiting until it is usable, and closing it. */
 #include "engine/client.h"
 
 #include <stdatomic.h>
@@ -29,7 +29,8 @@
 #include "util/list.h"
 #include "util/timers.h"
 
-#define LOGIN_ROUND_TRIPS_MAX 10 /* PostgreSQL with TLS and a password */
+/* The most round trips that a login takes. The worst case is PostgreSQL with TLS and a password. */
+#define LOGIN_ROUND_TRIPS_MAX 10
 
 /* ---- Waiting until the store is usable ---- */
 
@@ -37,7 +38,7 @@ struct ready_call {
     struct pawli_operation op;
     struct pawli_list link;
     struct pawli_timer timer;
-    bool is_for_start; /* see pawli_client_await_start() */
+    bool is_for_start; /* wait only for the outcome of the first connection, even a failure */
 };
 
 static bool ends_ready_wait(int result)
@@ -111,8 +112,10 @@ void pawli_client_await_start(struct pawl_client *client)
         (void)run_ready_call(client, wait_ms, true);
 }
 
-/* A refusal comes at once. A late first error is a timeout, so the store may only be slow until the
- * next attempt, which waits for a command timeout, has failed too. */
+/* Records a connection error of a client that has never connected, and decides whether the store
+ * may be slow rather than down. A refused connection fails at once, so a first error that came late
+ * was a timeout. The store then counts as possibly slow until the next attempt, which has more
+ * time, has also failed. */
 static void record_start_error(struct pawl_client *client)
 {
     const struct pawl_client_options *opts = &client->opts;
@@ -158,7 +161,8 @@ static void on_store_state(void *arg, int result, const char *detail)
         record_start_error(client);
     if (ends_ready_wait(result))
         end_ready_calls(client, result, detail);
-    /* The start can also fail with a connection open, for example if there are two primaries. */
+    /* Let every caller that waits for the connection check the status again. Do so even if a
+     * connection is open, because the store can still be unusable, as with two primaries. */
     FOR_EACH (struct ready_call, ready, &client->ready_calls, link)
         pawli_loop_timer_set(client->loop, &ready->timer, 0);
 }
@@ -168,8 +172,8 @@ static void on_login_progress(void *arg, int64_t began_ns)
     struct pawl_client *client = arg;
     int64_t longest_ms = LOGIN_ROUND_TRIPS_MAX * client->opts.command_timeout_ms;
 
-    /* A server that keeps sending without ever finishing the login must not keep callers waiting.
-     */
+    /* Give pending acquires more time for a slow login, but only up to a limit. A server that keeps
+     * replying without ever finishing the login must not keep callers waiting. */
     if (pawli_boot_ns() - began_ns < longest_ms * PAWLI_NS_PER_MS)
         pawli_handles_allow_for_login(client, began_ns);
 }
@@ -207,9 +211,10 @@ static void on_flush(void *arg)
     copy_store_stats(client);
     if (PAWL_CHECK_INVARIANTS)
         pawli_engine_check(client);
-    /* A dispatching thread does not signal the completions that it queues, because it will run them
-     * itself. If one of its callbacks is slow, the rest would wait. So any other thread that runs
-     * the loop signals them. */
+    /* Wake other threads for the queued completion callbacks. A thread inside
+     * pawl_client_dispatch() skips that wakeup, because it will run the callbacks itself. If it is
+     * stuck in a slow callback, the remaining ones would wait, so any other thread that runs the
+     * loop sends the wakeup. */
     if (!pawli_dispatching(client))
         pawli_completions_signal(client);
 }
@@ -218,7 +223,9 @@ static void on_post(void *arg)
 {
     struct pawl_client *client = arg;
 
-    if (!pawli_dispatching(client)) /* a dispatch runs its callbacks' tasks itself */
+    /* A thread inside pawl_client_dispatch() runs the tasks that its callbacks post, so it need not
+     * wake the engine thread. */
+    if (!pawli_dispatching(client))
         pawli_runner_wake(&client->runner);
 }
 
@@ -309,7 +316,9 @@ static int start_engine(struct pawl_client *client)
     client->credentials.ready = start_store;
     client->credentials.log = on_credentials_log;
     client->credentials.arg = client;
-    pawli_credentials_start(&client->credentials); /* no other thread runs the loop yet */
+    /* This call must own the event loop. It is safe here, because no other thread runs the loop
+     * yet. */
+    pawli_credentials_start(&client->credentials);
     if (pawli_runner_start(&client->runner) < 0)
         return pawli_fail(PAWL_ESYSTEM, "a thread could not be started");
     return 0;

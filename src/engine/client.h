@@ -1,4 +1,4 @@
-/* Starts and stops a client, and passes the store's events on. */
+/* Starts and stops a client, and forwards the store's events, such as a reconnect, to its locks. */
 #ifndef PAWLI_ENGINE_CLIENT_H
 #define PAWLI_ENGINE_CLIENT_H
 
@@ -16,13 +16,14 @@
 int pawli_client_start(const struct pawli_backend *backend, struct pawli_url *url,
                        const struct pawl_client_options *opts,
                        struct pawli_default_timeouts is_default, struct pawl_client **ret_client);
-/* Implements pawl_client_close(), after client->closed was set. */
+/* Implements pawl_client_close(), or with @detach pawl_client_detach(). The caller must have set
+ * client->closed. */
 void pawli_client_stop(struct pawl_client *client, bool detach);
 /* Implements pawl_client_ready(). */
 int pawli_client_wait_ready(struct pawl_client *client, int64_t wait_ms);
-/* Waits while a new client is connecting. A request that is not retried calls this first: on a slow
- * store, the login alone would use up its time. If connecting fails, that request gets the error.
- */
+/* Blocks while a new client makes its first connection. Calls that are not retried, such as
+ * pawl_inspect(), use it first, because on a slow store the login alone would use up their timeout.
+ * It reports no error: if connecting fails, the request that follows gets the error. */
 void pawli_client_await_start(struct pawl_client *client);
 
 #endif

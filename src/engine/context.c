@@ -1,3 +1,4 @@
+/* Creates and frees the shared state of a client, and computes the time limits of its requests. */
 #include "engine/context.h"
 
 #include <stdatomic.h>
@@ -21,23 +22,25 @@
 
 /* Time to find another server after a connection attempt has timed out. */
 #define NEXT_ATTEMPT_MS 2000
-/* In the ordered recipe a try takes several requests. A caller cannot give it more time, so on a
- * slow store it would never succeed without these. */
+/* Extra round trips that a try is allowed while replies take SLOW_ROUND_TRIP_MS or longer. On
+ * PostgreSQL, etcd and ZooKeeper a try needs several requests. It has no wait timeout that the
+ * caller could raise, so without the extra time it would never succeed on a slow store. */
 #define FURTHER_ROUND_TRIPS 3
 #define SLOW_ROUND_TRIP_MS 1000
-#define LATE_TIMER_MS 1000 /* how late a timer may fire on a busy machine */
+#define LATE_TIMER_MS 1000 /* a timer that is later than this means that the process was paused */
 
 /* Replaces a string by a copy. Returns false, and leaves NULL, if there is no memory. */
 static bool copy_option(const char **text, bool is_path)
 {
     if (*text == NULL)
         return true;
-    /* Files are read at each connect, possibly after a change of the working directory. */
+    /* Make paths absolute. The files are read again for each connection, and the application may
+     * have changed its working directory by then. */
     *text = is_path ? pawli_absolute_path(*text) : strdup(*text);
     return *text != NULL;
 }
 
-/* X(member, is_path): every string option. */
+/* Calls X(member, is_path) for every string in the client options, to copy or free them all. */
 /* clang-format off */
 #define STRING_OPTIONS(X)                                                                          \
     X(name, false) X(prefix, false) X(username, false) X(password, false) X(password_env, false)   \
@@ -49,8 +52,9 @@ static bool is_idle(void *arg)
 {
     const struct pawl_client *client = arg;
 
-    /* The release of a nested part returns without running the loop, but it may have found a
-     * renewal due. The client must then count as busy, so that the engine thread sends it. */
+    /* A renewal that is due but not yet sent counts as work. Releasing a re-entry can queue one and
+     * return without running the loop. If the client looked idle then, the engine thread would keep
+     * sleeping and the renewal would be late. */
     return pawli_list_empty(&client->renewals_due) && pawli_list_empty(&client->ready_calls) &&
            client->backend->is_idle(client->store);
 }
@@ -180,8 +184,9 @@ struct pawli_outage pawli_client_outage(struct pawl_client *client, const struct
 {
     struct pawli_outage outage = client->backend->outage(client->store, name);
 
-    /* The store may have come back while this process was paused. A process that runs only during
-     * its requests would then fail each of them before it has had the time to reconnect. */
+    /* Count the outage only from when this process last resumed, because the store may have come
+     * back during the pause. A long outage makes acquires fail at once. A process that is suspended
+     * between its requests would otherwise fail each one before it could reconnect. */
     if (outage.error != 0) {
         int64_t resumed_ns = pawli_client_record_iteration(client);
 

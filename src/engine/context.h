@@ -24,50 +24,55 @@
 #include "util/map.h"
 #include "util/timers.h"
 
-/* One public call in progress: see engine/operation.h. */
+/* One call of the public API that is in progress, blocking or asynchronous. engine/operation.h has
+ * its functions. */
 struct pawli_operation {
     atomic_uint refs;
     struct pawl_client *client;
     struct pawli_task start;
-    struct pawli_task cancel;                    /* optional: the caller canceled or timed out */
-    int (*request)(struct pawli_operation *op);  /* set by pawli_operation_new() only */
-    void (*cleanup)(struct pawli_operation *op); /* optional: the last reference is gone */
-    void *arg;                                   /* for request or for cb */
+    /* Optional. Runs on the loop after the caller has canceled the call or timed out. */
+    struct pawli_task cancel;
+    /* Starts the work on the loop. Set only if pawli_operation_new() allocated the operation. */
+    int (*request)(struct pawli_operation *op);
+    void (*cleanup)(struct pawli_operation *op); /* optional; runs when the last reference ends */
+    void *arg;                                   /* user data for `request` or `cb` */
     atomic_bool done;
     int result;
     char *detail; /* explains an error; may be NULL */
 
-    /* Blocking calls. */
+    /* These members are used only by blocking calls. */
     bool blocking;
-    _Atomic int64_t deadline_ns; /* may be postponed while the caller waits */
+    _Atomic int64_t deadline_ns; /* when the call times out; the loop may postpone it */
     int timeout_result;
-    struct pawli_cond finished; /* used with the mutex of the completion queue */
+    struct pawli_cond finished; /* wakes the blocked caller; used with completions.mutex */
 
-    /* Asynchronous calls. */
-    void (*deliver)(struct pawli_operation *op); /* calls cb; NULL: no completion */
+    /* These members are used only by asynchronous calls. */
+    void (*deliver)(struct pawli_operation *op); /* passes the result to cb; NULL without a cb */
     union {
         pawl_acquire_cb acquire;
         pawl_done_cb done;
         pawl_inspect_cb inspect;
     } cb;
-    struct pawli_list link; /* in the completion queue */
+    struct pawli_list link; /* in completions.ready, while the callback waits to be run */
     uint64_t id;            /* for pawl_cancel(); 0: none */
     struct pawli_map_node by_id;
 };
 
+/* The finished asynchronous calls whose callbacks wait for pawl_client_dispatch(). */
 struct pawli_completions {
     struct pawli_mutex mutex;
     struct pawli_list ready;
-    struct pawli_wakeup pending; /* readable while completions wait for a dispatch */
+    struct pawli_wakeup pending; /* pawl_client_fd(): readable while callbacks are ready to run */
     bool signaled;
     struct pawli_cond wakeup;
     atomic_uint n_waiting;
-    bool woken;             /* by pawl_client_wake(), until a wait has ended */
+    bool woken;             /* set by pawl_client_wake(); cleared when a dispatch ends its wait */
     struct pawli_map by_id; /* pending operations that can be canceled */
     uint64_t last_id;
 };
 
-/* Which timeouts the application has not set. The engine adapts those. */
+/* Which timeouts the application has left at their defaults. The engine may shorten a default
+ * timeout, for short leases or during an outage. */
 struct pawli_default_timeouts {
     bool command_timeout;
     bool release_timeout;
@@ -75,23 +80,25 @@ struct pawli_default_timeouts {
 
 struct pawl_client {
     atomic_uint refs;
-    unsigned generation;             /* see pawli_fork_watch() */
-    struct pawl_client_options opts; /* owns its strings */
+    unsigned generation;             /* detects use in a forked child; see pawli_fork_watch() */
+    struct pawl_client_options opts; /* the client's own copy, including the strings */
     char holder_info[128];
     char fixed_holder_info[128 + sizeof PAWLI_FIXED_LEASE];
-    int64_t reply_timeout_ms; /* from the URL, or 0 */
+    int64_t reply_timeout_ms; /* the URL's reply_timeout: how long a try waits for a reply, or 0 */
     struct pawli_default_timeouts is_default;
     bool uses_tls;
     bool is_local; /* the store is on this host */
     const struct pawli_backend *backend;
-    /* Copies of the store's constants. Other threads read them, also after close has freed the
-     * store. */
+    /* Copies of constants in struct pawli_store. Application threads read the copies, because
+     * pawl_client_close() may already have freed the store. */
     unsigned capabilities;
     size_t hold_size;
     int64_t max_lease_ms;
 
     atomic_bool warned_lease_cap;
-    _Atomic int64_t round_trip_ms; /* see struct pawli_store_stats */
+    /* The store's latest round trip, used to give requests to a slow store more time. 0 if the
+     * backend does not report it. */
+    _Atomic int64_t round_trip_ms;
     struct pawli_store_env env;
     struct pawli_loop *loop;
     struct pawli_runner runner;
@@ -99,29 +106,39 @@ struct pawl_client {
     struct pawli_callback_thread event_thread; /* started by the first lock with a callback */
     struct pawli_logger logger;
     struct pawli_stats stats;
-    atomic_bool closed;             /* pawl_client_close() was called */
-    atomic_bool ended;              /* the engine thread has exited */
-    struct pawli_mutex ended_mutex; /* protects the loop after that */
+    atomic_bool closed; /* pawl_client_close() was called */
+    atomic_bool ended;  /* the engine thread has exited */
+    /* Once `ended` is set, any thread may run the loop under this mutex. */
+    struct pawli_mutex ended_mutex;
     struct pawli_operation close_op;
-    bool detach_at_close; /* close_op leaves the held locks in the store */
+    bool detach_at_close; /* closing leaves held locks to expire instead of releasing them */
 
-    /* Loop only. */
+    /* Only the thread that runs the event loop may use the remaining members. */
     struct pawli_store *store;
-    struct pawl_client_options store_opts; /* see adapt_command_timeout() in lease.c */
-    int64_t opened_ns;                     /* these three: see record_start_error() in client.c */
+    /* The backend's copy of the options. adapt_command_timeout() in lease.c lowers its command
+     * timeout while the client holds only short leases. */
+    struct pawl_client_options store_opts;
+    /* When the client was opened, when connecting first failed, and whether those times suggest a
+     * slow store rather than a dead one. See record_start_error() in client.c. */
+    int64_t opened_ns;
     int64_t first_error_ns;
     bool may_be_slow;
-    struct pawli_timer close_timer; /* ends close_op early if the store is down */
-    bool draining;                  /* close_op waits for active_parts to become empty */
-    bool stopped;                   /* the store is closed and must not be called */
+    struct pawli_timer close_timer; /* stops the close from waiting for a store that is down */
+    /* The client is closing, and waits for its releases to finish. */
+    bool draining;
+    bool stopped; /* the store is closed and must not be called */
     struct pawli_credentials credentials;
     struct pawli_freeze freeze;
-    int64_t next_iteration_ns; /* these two: see pawli_client_record_iteration() */
+    /* When the loop should run next, and when the process last resumed from a pause. An iteration
+     * that comes much too late reveals a pause. See pawli_client_record_iteration(). */
+    int64_t next_iteration_ns;
     int64_t awake_since_ns;
-    struct pawli_list active_parts; /* parts whose hold is deferred, or unfinished in the backend */
-    struct pawli_map local_queues;  /* by name; see engine/admission.h */
-    struct pawli_list leases;       /* leases that have not ended */
-    struct pawli_map lease_table;   /* the same, by name and owner */
+    /* Every part (one name of a handle) that waits inside the client, or that the backend is
+     * acquiring, holding or releasing. Closing the client ends them all. */
+    struct pawli_list active_parts;
+    struct pawli_map local_queues; /* the waiters for each lock name; see engine/admission.h */
+    struct pawli_list leases;      /* leases that have not ended */
+    struct pawli_map lease_table;  /* the entries of `leases`, indexed by name and owner */
     struct pawli_list renewals_due;
     struct pawli_list ready_calls;
     uint64_t jitter_seed;
@@ -133,27 +150,31 @@ int pawli_client_new(const struct pawl_client_options *opts, struct pawl_client 
 struct pawl_client *pawli_client_ref(struct pawl_client *client);
 void pawli_client_unref(struct pawl_client *client);
 
-/* Returns 0, PAWL_EINVAL, PAWL_EFORKED or PAWL_ECLOSED. Sets the error detail. */
+/* Checks that a public call may use @client. Returns 0, or PAWL_EINVAL (it is NULL), PAWL_EFORKED
+ * or PAWL_ECLOSED and sets the error detail. */
 int pawli_client_check(const struct pawl_client *client);
 /* Returns 0 if the store has the capability, or PAWL_ENOTSUP with the feature in the detail. */
 int pawli_client_require(const struct pawl_client *client, unsigned capability,
                          const char *feature);
 
-/* How long a single request may take to find a usable server. */
+/* Returns how long a try or another single request may look for a usable server: 4 s by default. */
 int64_t pawli_client_search_ms(const struct pawl_client *client);
-/* That time, and then the time for the reply. */
+/* Returns the total time limit of a try or another single request: the time to find a server, plus
+ * the time for its reply. It is 8.5 s by default. */
 int64_t pawli_client_request_ms(const struct pawl_client *client);
-/* The deadline of such a request that starts now. */
+/* Returns the deadline for a single request that starts now: pawli_client_request_ms() from now. */
 int64_t pawli_client_request_deadline_ns(const struct pawl_client *client);
 
 /* Records an iteration of the loop. Returns when the process last resumed from a pause. A timer
  * that fires over 1 s late counts as a pause. */
 int64_t pawli_client_record_iteration(struct pawl_client *client);
 
-/* The outage of the servers that this lock needs, if there is one. Loop only. */
+/* Returns whether, why and since when the servers for the lock @name are unreachable. Call it on
+ * the event loop. */
 struct pawli_outage pawli_client_outage(struct pawl_client *client, const struct pawli_name *name);
 
-/* Runs a task on the loop. It always runs, but may find the client stopped. */
+/* Queues a task for the event loop, from any thread. The task runs even if the client has been
+ * closed, so it must check client->stopped before it uses the store. */
 void pawli_client_post(struct pawl_client *client, struct pawli_task *task);
 
 #endif

@@ -1,3 +1,7 @@
+/* Acquires and releases lock handles on the event loop, and ends them when the client closes.
+ *
+ * A handle has one part for each lock name. A part's hold is its acquire in the store. A re-entry
+ * that sends no request is a nested part, which shares the hold of another part (see lease.h). */
 #include "engine/handle.h"
 
 #include <stdatomic.h>
@@ -30,12 +34,13 @@
 #include "util/random.h"
 #include "util/timers.h"
 
-/* How long releases, and then a close, wait for a store that is down. That covers a quick restart
- * or a planned failover, and stays below 3 s in all. A store that is only slow reports no outage,
- * and gets the release timeout. */
+/* How long a release waits for a store that is known to be down, and how long closing the client
+ * waits. Together they cover a quick restart or a planned failover, but delay a shutdown by less
+ * than 3 s. A store that is only slow does not count as down, and gets the full release timeout. */
 #define OUTAGE_WAIT_MS 1000
 #define OUTAGE_CLOSE_WAIT_MS 1800
-/* An application that sets a longer release timeout than this wants to wait through outages. */
+/* If the application sets release_timeout_ms above this value, releases wait for that whole time,
+ * even when the store is known to be down. */
 #define PATIENT_RELEASE_MS 5000
 #define OUTAGE_CHECK_INTERVAL_MS 50
 
@@ -78,15 +83,18 @@ static void signal_fd(struct pawl_lock *lock)
         pawli_wakeup_signal(wakeup);
 }
 
-/* Passes the event of one part on, if it changes the state of the whole lock. */
+/* Forwards an event for one of the handle's names to the application, if it changes the state of
+ * the whole handle. For example, only the first name that is lost causes PAWL_EVENT_LOST. */
 static void on_part_event(struct pawli_part *part, enum pawl_event event, int result)
 {
     struct pawl_lock *lock = part->handle;
     bool at_risk = event == PAWL_EVENT_AT_RISK;
     bool was_lock_at_risk = lock->n_at_risk > 0;
 
-    /* A multi-key acquire may still abandon this name. Its holder would then get the event of a
-     * grant that it never had, and would miss a later loss. So the event waits in the part. */
+    /* While the acquire is running, save the event in the part instead of reporting it. A multi-key
+     * acquire may still release this name and acquire it again. The application would then get the
+     * loss of a grant that it never used, and would miss a later real loss, because a loss is
+     * reported only once. */
     if (lock->acquire.is_running) {
         if (part->early_event != PAWL_EVENT_EXPIRING || event == PAWL_EVENT_LOST) {
             part->early_event = event;
@@ -102,8 +110,9 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
         signal_fd(lock);
         pawli_events_add(&lock->events, event, result);
     } else if (part->at_risk != at_risk) {
-        /* A part that joined its lease after PAWL_EVENT_AT_RISK still gets PAWL_EVENT_RECOVERED. It
-         * was never counted as at risk, so only a change of the part's own state counts. */
+        /* The handle is at risk while any of its names is. Only real changes are counted: a
+         * re-entry that was made after PAWL_EVENT_AT_RISK also receives PAWL_EVENT_RECOVERED, which
+         * must not decrement the counter. */
         part->at_risk = at_risk;
         lock->n_at_risk = at_risk ? lock->n_at_risk + 1 : lock->n_at_risk - 1;
         if ((lock->n_at_risk > 0) != was_lock_at_risk)
@@ -113,8 +122,8 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
 
 /* ---- Release ---- */
 
-/* Whether callers should stop waiting for a release, because its store is down. The time counts
- * from the start of the outage, so that nested releases do not each wait again. */
+/* Returns whether the caller should stop waiting for a release because the store is down. The time
+ * counts from the start of the outage, so that several releases in a row do not each wait again. */
 static bool may_stop_waiting(const struct pawli_part *part)
 {
     struct pawli_outage outage = pawli_client_outage(part->client, part->hold.name);
@@ -122,15 +131,17 @@ static bool may_stop_waiting(const struct pawli_part *part)
     if (!part->client->is_default.release_timeout &&
         part->client->opts.release_timeout_ms > PATIENT_RELEASE_MS)
         return false;
-    /* The release starts the minimum hold. If the process exited without it, the lock would end
-     * with its lease, and a scheduled job could run a second time. */
+    /* Keep waiting if the minimum hold time is longer than the lease, because the store applies
+     * that time only when it gets the release. If the process exited first, the lock would end with
+     * its lease, and a scheduled job could run a second time. */
     if (part->hold.min_hold_ms > part->lease_ms)
         return false;
     return outage.error != 0 &&
            pawli_boot_ns() - outage.since_ns >= OUTAGE_WAIT_MS * PAWLI_NS_PER_MS;
 }
 
-/* Close waits for as long as releases make progress, however many locks there are. */
+/* Restarts the timeout of pawl_client_close(). It is called whenever a release makes progress, so
+ * that a client with many locks has time to release them all. */
 static void postpone_close(struct pawl_client *client)
 {
     client->close_op.deadline_ns = pawli_after_ns(client->opts.release_timeout_ms);
@@ -144,7 +155,8 @@ static void finish_close_if_drained(struct pawl_client *client)
     pawli_operation_end(&client->close_op, 0, NULL);
 }
 
-/* Lets the caller of the release, or of a refused acquire, go on. */
+/* Reports the result of a release to its caller. If the release was the cleanup of a failed
+ * multi-key acquire, also reports the saved error to the caller of that acquire. */
 static void report_release(struct pawl_lock *lock, int result, const char *detail)
 {
     (void)pawli_operation_finish(&lock->release_op, result, detail);
@@ -152,7 +164,8 @@ static void report_release(struct pawl_lock *lock, int result, const char *detai
         (void)pawli_operation_finish(&lock->acquire_op, lock->failure.result, lock->failure.detail);
 }
 
-/* The release of a lock ends with that of its last part. A loss outranks any other result. */
+/* Records the result of releasing one name, and completes the handle's release after the last name.
+ * If any name was lost, the handle reports the loss rather than any other result. */
 static void end_release(struct pawli_part *part, int result)
 {
     struct pawl_lock *lock = part->handle;
@@ -180,8 +193,9 @@ static void on_release_failed(struct pawli_hold *hold, int error, const char *de
         part->release.maybe_executed = true;
 }
 
-/* The store did not know the hold: an earlier attempt removed it, or the lock was lost. Updates the
- * lease, so that its other parts find out now, and returns the result of the release. */
+/* Returns the result of a release for which the store found nothing to remove. Either an earlier
+ * attempt succeeded and its reply was lost, or the lock itself was lost. Also updates the lease, so
+ * that the owner's other handles learn of a loss at once. */
 static int resolve_missing_hold(struct pawli_part *part, int hold_count)
 {
     struct pawli_lease *lease = part->lease;
@@ -196,14 +210,14 @@ static int resolve_missing_hold(struct pawli_part *part, int hold_count)
         result = PAWL_STILL_HELD;
 
     if (!pawli_lease_is_live(lease)) {
-        /* Nobody waits for a background release, and its holder stopped working when it began. If
-         * the lease runs out while the release is retried, no work was unprotected, so that is not
-         * reported as a loss. */
+        /* Report the loss, unless the lease ran out while the release was being retried in the
+         * background. The holder had stopped working when that release began, so no work ran
+         * without the lock. */
         if (pawl_is_lost(result) && (part->release.caller_waiting || !expired))
             pawli_lease_lose(part, result);
     } else if (hold_count > 0) {
-        /* The owner still has holds in the store, but they may belong to a later grant. Only a
-         * renewal shows whether this lease exists. */
+        /* The owner still holds the lock in the store, but it may have lost the lock and acquired
+         * it again. Renew now, to find out whether this client's lease is still valid. */
         pawli_lease_revalidate(lease);
     } else {
         pawli_lease_lose(part, PAWL_ELOST_TAKEN);
@@ -247,7 +261,8 @@ static void on_finished(struct pawli_hold *hold)
     pawli_part_unref(part);
 }
 
-/* Leaves the lease, and removes the hold from the store unless another part relies on it. */
+/* Releases one name of a handle. The store gets a release request only if no other handle of the
+ * same owner shares the hold through a re-entry. */
 static void release_part(struct pawli_part *part, bool caller_waiting)
 {
     struct pawl_client *client = part->client;
@@ -280,7 +295,8 @@ static bool awaits_release(const struct pawl_lock *lock, const struct pawli_part
     return stored->release.pending && stored->handle == lock;
 }
 
-/* The caller stops waiting. The backend keeps retrying. */
+/* Returns an error to the caller of a release that the store has not confirmed in time. The backend
+ * keeps retrying the release in the background. */
 static void report_unconfirmed_release(struct pawl_lock *lock)
 {
     const struct pawli_part *late = lock->parts[0];
@@ -306,7 +322,8 @@ static void report_unconfirmed_release(struct pawl_lock *lock)
     report_release(lock, pawl_is_lost(lock->release.result) ? lock->release.result : error, detail);
 }
 
-/* On Cluster, a shard that is down does not end the wait for the names on other shards. */
+/* Returns whether any pending release of the handle is still worth waiting for. On Cluster, one
+ * shard that is down does not end the wait for the names on other shards. */
 static bool can_confirm_release(const struct pawl_lock *lock)
 {
     for (size_t i = 0; i < lock->n_parts; i++)
@@ -352,7 +369,8 @@ static void start_release(struct pawli_task *task)
     pawli_handle_unref(lock);
 }
 
-/* The holds stay in the store, whatever the other parts that rely on them do. */
+/* Ends a handle without releasing its locks. Each hold is marked as detached, so that it stays in
+ * the store even if a re-entry that shares it is released later. */
 static void start_detach(struct pawli_task *task)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, release_op.start);
@@ -385,27 +403,31 @@ struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool det
     return &lock->release_op;
 }
 
-/* Starts a release or detach that the user did not call. Returns false if one had started. */
+/* Releases or detaches a handle from inside the event loop, as when the client closes. Returns
+ * false if its release or detach had already started. */
 static bool release_or_detach(struct pawl_lock *lock, bool detach)
 {
     struct pawli_operation *op = pawli_handle_release_op(lock, detach);
 
     if (op == NULL)
         return false;
-    /* The holder did not ask for this release and may still be working. Wake it before anybody else
-     * can get the lock. */
+    /* The holder may not have asked for this release, and may still be working. Signal
+     * pawl_lock_fd() first, so that the holder is notified before anybody else can get the lock. */
     signal_fd(lock);
     op->start.run(&op->start);
     return true;
 }
 
-/* On Redlock, two holds of one lease can be on different majorities, and the lease's deadline may
- * rely on servers that have only one of them. If another process released that hold, a handle that
- * stayed here would trust a deadline that is no longer true. So a hold is detached with text only
- * if no other handle shares its lease. */
+/* Detaches a handle for pawl_release_detached(), unless this client has another handle with the
+ * same name and owner.
+ *
+ * On Redlock, the two handles can be stored on different majorities of the servers, and their
+ * shared deadline may rely on servers that have only the detached one. If another process released
+ * it, the remaining handle would trust a deadline that is no longer true. */
 static int start_detach_alone(struct pawli_operation *op)
 {
-    struct pawl_lock *lock = op->arg; /* the caller keeps it until the operation has ended */
+    /* No reference is needed: the blocked caller keeps the handle until this operation ends. */
+    struct pawl_lock *lock = op->arg;
     const struct pawli_part *part = lock->parts[0];
 
     if (part->lease->parts.next != part->lease->parts.prev)
@@ -434,8 +456,9 @@ int pawli_handle_detach_alone(struct pawl_lock *lock)
 
 static void end_deferral(struct pawli_admission *waiter, int result, const char *detail);
 
-/* The store must keep a lock past the maximum hold time, for the grace period and the drift margin.
- * Otherwise the lease would expire before the holder gets PAWL_EVENT_EXPIRING. */
+/* Returns how long the store must keep a lock beyond its maximum hold time: the grace period plus
+ * the clock drift margin. Without this extra time, the lease would expire before the holder gets
+ * PAWL_EVENT_EXPIRING. */
 static int64_t lifetime_extra_ms(const struct pawli_part *part)
 {
     int64_t extra_ns =
@@ -444,8 +467,9 @@ static int64_t lifetime_extra_ms(const struct pawli_part *part)
     return (extra_ns + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
 }
 
-/* The caller sets the name, the owner and the hold id. `given_owner` is the user's, or NULL.
- * Returns NULL if there is no memory. */
+/* Allocates the part for one name of a handle, with @hold as the template for its request. The
+ * caller must then set the name, the owner and the hold id. @given_owner is the owner from the lock
+ * options, or NULL. Returns NULL if there is no memory. */
 static struct pawli_part *part_new(struct pawl_lock *lock, const struct pawli_hold *hold,
                                    int64_t grace_ms, const struct pawl_owner *given_owner)
 {
@@ -478,6 +502,7 @@ static struct pawli_part *part_new(struct pawl_lock *lock, const struct pawli_ho
     return part;
 }
 
+/* Shortens the maximum hold time of a re-entry to what is left from the owner's first acquire. */
 static void inherit_hard_deadline(struct pawli_part *part, int64_t hard_deadline_ms)
 {
     int64_t left_ms = hard_deadline_ms - lifetime_extra_ms(part);
@@ -486,7 +511,8 @@ static void inherit_hard_deadline(struct pawli_part *part, int64_t hard_deadline
         part->max_hold_ms = MAX(left_ms, 0);
 }
 
-/* Only the final result counts, whatever the attempts before it have got. */
+/* Adds a finished acquire to the client's statistics. Names that a multi-key acquire got and
+ * released again along the way are not counted. */
 static void count_acquire(const struct pawl_lock *lock, int result)
 {
     struct pawli_stats *stats = &lock->client->stats;
@@ -529,9 +555,9 @@ static int accept_grant(struct pawli_part *part, const struct pawli_grant *grant
     return rc;
 }
 
-/* A multi-key acquire has failed after it got some of its names. If the caller got the error now,
- * its next try could find those names still locked by this handle. So the result is delayed until
- * they are released. */
+/* Fails a multi-key acquire that already holds some of its names. The error is reported only after
+ * those names are released. Otherwise the caller could retry at once, and find the names still
+ * locked by its own failed acquire. */
 static void fail_after_release(struct pawl_lock *lock, int result, const char *detail)
 {
     lock->failure.result = result;
@@ -540,7 +566,8 @@ static void fail_after_release(struct pawl_lock *lock, int result, const char *d
     (void)release_or_detach(lock, false);
 }
 
-/* Ends the part's wait, if it has one. Its result no longer concerns the handle. */
+/* Disconnects a name that has not been granted from its handle, and cancels its request if there is
+ * one. A result that arrives later is not passed to the handle. */
 static void abandon_request(struct pawli_part *part)
 {
     enum pawli_hold_state state = part->state;
@@ -571,8 +598,9 @@ static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
         fail_after_release(lock, result, detail);
         return;
     }
+    /* If the caller has already canceled or timed out, nobody will use the grant, so release it. */
     if (!pawli_operation_finish(&lock->acquire_op, result, detail) && result == 0)
-        (void)release_or_detach(lock, false); /* the caller canceled or timed out */
+        (void)release_or_detach(lock, false);
     pawli_operation_unref(&lock->acquire_op);
 }
 
@@ -583,7 +611,8 @@ static void set_attempt_end(struct pawli_hold *hold, int64_t until_ns)
         hold->deadline_ns = until_ns;
 }
 
-/* Gives a hold the time of a try that starts at from_ns. */
+/* Sets the time limits for one full attempt to acquire, counted from @from_ns: one for finding a
+ * usable server, and one for getting the reply. */
 static void set_attempt_time(const struct pawl_client *client, struct pawli_hold *hold,
                              int64_t from_ns)
 {
@@ -596,10 +625,12 @@ int64_t pawli_part_result_deadline_ns(const struct pawli_part *part)
     return MAX(part->hold.deadline_ns, part->hold.attempt_until_ns);
 }
 
-/* A login to PostgreSQL takes up to ten round trips, which on a slow server would use up the time
- * of a try. After each reply, an acquire gets a command timeout and as long as the login has taken.
- * A login that began after the acquire's search had ended does not count. Otherwise a server that
- * fails after every login would keep the caller waiting for ever. */
+/* Extends the time limits of pending acquires after each reply during a login. A login to
+ * PostgreSQL takes up to ten round trips, which on a slow server would use up all their time. Each
+ * acquire gets one more command timeout, plus the time that the login has taken so far.
+ *
+ * An acquire is not extended for a login that began after its time to find a server had ended.
+ * Otherwise a server that fails after every login would keep the caller waiting for ever. */
 void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns)
 {
     int64_t until_ns =
@@ -619,7 +650,8 @@ static void on_part_acquired(struct pawli_part *part, int result, const char *de
     struct pawl_lock *lock = part->handle;
 
     lock->n_granted += result == 0;
-    if (!lock->acquire.is_running) /* end_acquire() is canceling the other parts */
+    /* The acquire has already ended, and this result comes from canceling its remaining names. */
+    if (!lock->acquire.is_running)
         return;
     if (result != 0 || lock->n_granted == lock->n_parts)
         end_acquire(lock, result, detail);
@@ -668,8 +700,9 @@ static void on_waiting(struct pawli_hold *hold)
     if (part->handle->n_parts > 1)
         part->handle->multi_key.advance(part->handle, false);
     lease = pawli_lease_find(part);
-    /* The owner holds this lock, so the store should have granted a re-entry. As it reports the
-     * lock busy, the lease may be lost or revoked. A renewal finds out. */
+    /* If this client believes that the same owner holds the lock, the store should have granted a
+     * re-entry. It reported the lock as busy instead, so the lease may be lost or revoked. Renew it
+     * now to find out. */
     if (lease != NULL)
         pawli_lease_revalidate(lease);
 }
@@ -699,9 +732,10 @@ static const struct pawli_hold_events hold_events = {
     .finished = on_finished,
 };
 
-/* If every try searched for a server again, requests would pile up for as long as an outage lasts.
- * So the search counts from the start of the outage. Returns true if it is over: a try then fails
- * at once, and a waiter gets its wait timeout and no more. */
+/* Shortens an acquire's time limits during a known outage: its time to find a server counts from
+ * the start of the outage. If every acquire got the full time again, blocked callers would pile up.
+ * Returns true if that time is already over. A try then fails at once, and a waiting acquire ends
+ * at its wait timeout. */
 static bool apply_outage(struct pawli_part *part, const struct pawli_outage *outage)
 {
     struct pawli_hold *hold = &part->hold;
@@ -719,8 +753,10 @@ static bool apply_outage(struct pawli_part *part, const struct pawli_outage *out
 
 /* ---- Requesting one name ---- */
 
-/* Whether the part has to wait in this client. An acquire that keeps its other names meanwhile goes
- * straight to the store, so that it blocks them for as short a time as it can. */
+/* Returns whether this acquire must wait inside the client, because the client has its limit of
+ * waiters for the name in the store. A try and a re-entry never do. Neither does a multi-key
+ * acquire that keeps its other names while it waits, because it would block those names for
+ * longer. */
 static bool must_defer(const struct pawli_part *part)
 {
     if (part->hold.try_once || part->admission.state == PAWLI_ADMISSION_ADMITTED ||
@@ -788,10 +824,11 @@ static void acquire_part(struct pawli_part *part)
     }
 }
 
-/* ---- Several names: see multi_key.c ---- */
+/* ---- Steps of a multi-key acquire, called by multi_key.c ---- */
 
-/* Each name gets the time of a try. If they shared it, a long wait for one name or a slow store
- * would leave a free name no time for its reply. */
+/* Requests one name of a multi-key acquire, with a fresh time limit for the attempt. If all names
+ * shared one limit, a long wait for one name, or a slow store, would leave no time to request the
+ * next name even if it is free. */
 void pawli_part_request(struct pawli_part *part)
 {
     if (part->admission.state != PAWLI_ADMISSION_ADMITTED) {
@@ -802,8 +839,9 @@ void pawli_part_request(struct pawli_part *part)
     acquire_part(part);
 }
 
-/* A hold serves one request, and the backend needs it until its cleanup is over. So an abandoned
- * part is replaced by a new one. Returns 0, PAWL_ENOMEM or PAWL_ESYSTEM. */
+/* Releases or cancels the name at @index, and gives it a new part for the next request. The old
+ * part cannot be reused, because the backend needs it until its cleanup is over. Returns 0,
+ * PAWL_ENOMEM or PAWL_ESYSTEM. */
 static int replace_part(struct pawl_lock *lock, size_t index)
 {
     struct pawli_part *old = lock->parts[index];
@@ -820,7 +858,8 @@ static int replace_part(struct pawl_lock *lock, size_t index)
     }
     if (is_held(old)) {
         lock->n_granted--;
-        /* If the owner held the name before, another part relies on the hold, which then stays. */
+        /* Release the name in the store, unless another handle of the same owner shares the
+         * hold. */
         if (pawli_lease_leave(old))
             pawli_part_release_hold(old->stored, atomic_load(&old->lease->lost));
         old->handle = NULL;
@@ -898,7 +937,8 @@ static void acquire_cleanup(struct pawli_operation *op)
 
 /* ---- Creating a handle ---- */
 
-/* What the holds of all parts have in common. */
+/* Builds the request for the backend from the lock options. It is the template for every name of
+ * the handle, so it has no name, owner or id yet. */
 static struct pawli_hold describe_hold(const struct pawl_client *client,
                                        const struct pawl_lock_options *opts)
 {
@@ -918,8 +958,8 @@ static struct pawli_hold describe_hold(const struct pawl_client *client,
     return hold;
 }
 
-/* All clients sort names alike, so acquires that follow this order cannot deadlock. Drops a
- * repeated name. */
+/* Inserts @part into the handle in the order of the names, or drops it if its name is a duplicate.
+ * All clients use the same order, which is what prevents deadlock between multi-key acquires. */
 static void insert_part(struct pawl_lock *lock, struct pawli_part *part)
 {
     size_t place = 0;
@@ -936,7 +976,8 @@ static void insert_part(struct pawl_lock *lock, struct pawli_part *part)
     lock->parts[place] = part;
 }
 
-/* Sets the owner and the hold id. Without a given owner, the first part creates one for all. */
+/* Sets the part's owner and its random hold id. If the application gave no @owner, a random one is
+ * created for the handle's first name, and the other names share it. */
 static int identify_part(struct pawli_part *part, const struct pawl_owner *owner)
 {
     if (part->handle->n_parts > 0)
@@ -1002,8 +1043,9 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
 
 /* ---- Closing the client ---- */
 
-/* A visitor can make any hold finish, which removes it from the list. So the walk keeps no pointer
- * to the next element. */
+/* Calls @visit for each part in client->active_parts. A visit can remove any part from the list,
+ * not only the visited one, so an ordinary loop with a pointer to the next element would be
+ * unsafe. */
 static void for_each_active(struct pawl_client *client, void (*visit)(struct pawli_part *part))
 {
     struct pawli_list unvisited;
@@ -1039,12 +1081,14 @@ static void detach_for_close(struct pawl_lock *lock)
     (void)release_or_detach(lock, true);
 }
 
-/* Releases or detaches all handles that share the lease of a granted hold. */
+/* While the client closes, releases or detaches every handle that holds the same name with the same
+ * owner as @part. */
 static void end_for_close(struct pawli_part *part)
 {
     struct pawli_list *parts, *next;
 
-    /* With thousands of locks, starting their releases takes a part of the release timeout. */
+    /* Restart the timeout of the close. With thousands of locks, merely starting their releases
+     * would use up much of it. */
     postpone_close(part->client);
     if (part->state != PAWLI_HOLD_GRANTED)
         return;
@@ -1074,12 +1118,13 @@ static void on_close_timer(struct pawli_timer *timer)
 
 void pawli_handles_drain(struct pawl_client *client)
 {
-    /* Cancel first, so that no release hands its lock to a waiter of this client. */
+    /* Cancel the waiters before releasing, so that the store does not pass a released lock to a
+     * waiter of this closing client. */
     for_each_active(client, cancel_for_close);
     for_each_active(client, end_for_close);
     client->draining = true;
-    /* No release is retried after the close. So it waits even in an old outage, which may just have
-     * ended. */
+    /* Wait for the releases even if the store has been down for a long time. It may just have come
+     * back, and after the close nobody will retry them. */
     client->close_timer.fire = on_close_timer;
     pawli_loop_timer_set(client->loop, &client->close_timer, pawli_after_ns(OUTAGE_CLOSE_WAIT_MS));
     finish_close_if_drained(client);

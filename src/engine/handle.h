@@ -1,6 +1,6 @@
-/* The caller's handle of a lock. It owns one part for each name, passes their holds to the backend,
- * and combines their results and events. docs/engine.md has a diagram, and invariants.h the rules.
- */
+/* The handle (struct pawl_lock) that an acquire returns to the application. It has one part for
+ * each of its lock names. It acquires and releases the parts through the backend, and combines
+ * their results and events. docs/engine.md has a diagram, and invariants.h the rules. */
 #ifndef PAWLI_ENGINE_HANDLE_H
 #define PAWLI_ENGINE_HANDLE_H
 
@@ -21,74 +21,91 @@
 struct pawl_lock {
     atomic_uint refs;
     struct pawl_client *client;
-    atomic_bool released;               /* the thread that sets it starts release_op */
-    _Atomic struct pawli_wakeup wakeup; /* of pawl_lock_fd(), or PAWLI_NO_WAKEUP */
+    /* Set once; only the thread that sets it starts release_op. */
+    atomic_bool released;
+    _Atomic struct pawli_wakeup wakeup; /* the descriptor of pawl_lock_fd(), or PAWLI_NO_WAKEUP */
     struct pawli_events events;
     struct pawli_operation acquire_op;
     struct pawli_operation release_op; /* embedded, so that releasing needs no memory */
 
-    /* Loop only. */
-    size_t n_granted; /* parts that have joined a lease */
+    /* Only the thread that runs the event loop may use the members from here to `failure`. */
+    size_t n_granted; /* how many of the handle's names have been granted */
     struct {
         bool is_running;
-        bool has_waited; /* a name was busy, or crowded in this client */
+        bool has_waited; /* the acquire had to wait, and is already counted in stats.waits */
         int64_t started_ns;
-        int64_t max_hold_ms; /* as requested */
+        int64_t max_hold_ms; /* the maximum hold time that the caller requested */
     } acquire;
-    struct { /* set by multi_key.c; zero for a single name */
+    /* State for acquiring several names, set up by multi_key.c. It is zero for a single name. */
+    struct {
         struct pawli_multi_key_fsm *fsm;
-        /* Called at the start, and when a name is granted, busy or admitted. The backend still uses
-         * its hold after a callback, so a callback must leave abandoning to the timer. */
+        /* Takes the next steps of a multi-key acquire. Called at the start, and whenever a name is
+         * granted, is found busy or ends its wait inside the client. A backend callback must pass
+         * may_abandon = false, because the backend still uses the hold after the callback returns.
+         * The timer then releases or cancels the names. */
         void (*advance)(struct pawl_lock *lock, bool may_abandon);
         struct pawli_timer timer;
-        bool is_acting; /* a loop over the parts is on the stack */
+        bool is_acting; /* advance() is requesting or abandoning names, and must not recurse */
     } multi_key;
     size_t n_at_risk;
     bool expiring_notified;
     bool lost_notified;
     struct {
         size_t n_pending;
-        int result; /* the most serious result of any part */
+        int result; /* the most serious result among the releases of the handle's names */
         int64_t deadline_ns;
         struct pawli_timer timer;
     } release;
     struct {
-        int result; /* of an acquire that waits until its granted parts are released, or 0 */
+        /* The error of a failed multi-key acquire, or 0. The caller gets it only after the names
+         * that were already granted have been released. */
+        int result;
         char *detail;
     } failure;
 
     size_t n_parts;
-    struct pawli_part *parts[]; /* sorted by name. An abandoned part is replaced. */
+    /* One part for each lock name, sorted by name. If a multi-key acquire gives up a name to
+     * request it again later, that name gets a new part. */
+    struct pawli_part *parts[];
 };
 
-/* Creates a handle and prepares its acquire_op, each with one reference. The options must be valid
- * and resolved. Sets the error detail. */
+/* Creates a handle and prepares its acquire_op. The caller gets one reference to each. @opts must
+ * come from pawli_lock_options_read(). On failure, returns an error and sets the error detail. */
 int pawli_handle_new(struct pawl_client *client, const char *const *names, size_t n_names,
                      const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 struct pawl_lock *pawli_handle_ref(struct pawl_lock *lock);
 void pawli_handle_unref(struct pawl_lock *lock);
-/* The latest time at which the acquire of this part has its result, or PAWLI_NEVER. */
+/* Returns the latest time at which the acquire of this name ends, or PAWLI_NEVER: its wait timeout,
+ * or the time limit of one full attempt if that is later. */
 int64_t pawli_part_result_deadline_ns(const struct pawli_part *part);
 
-/* Prepares release_op for the caller to run or post. Returns NULL if the handle was already
+/* Marks the handle as released, and returns the operation that releases it, or with @detach leaves
+ * it to expire. The caller must start that operation. Returns NULL if the handle was already
  * released or detached. */
 struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool detach);
-/* Detaches a handle if its part is alone in its lease. Blocks, and sets the error detail. */
+/* Stops renewing the lock and leaves it in the store, for another process to release. Fails with
+ * PAWL_ENOTSUP if this client has another handle with the same name and owner. Blocks, and sets the
+ * error detail. */
 int pawli_handle_detach_alone(struct pawl_lock *lock);
 
-/* ---- Loop only ---- */
+/* ---- Functions that must run on the event loop ---- */
 
-/* Requests one name of a multi-key acquire. The acquire can end inside the call. */
+/* Requests one name of a multi-key acquire. The whole acquire can succeed or fail before this call
+ * returns. */
 void pawli_part_request(struct pawli_part *part);
-/* Releases or cancels one name of a multi-key acquire, so that it can be requested again. A failure
- * ends the acquire. */
+/* Releases one name of a multi-key acquire, or cancels its request, so that the name can be
+ * requested again later. If that fails for lack of resources, the whole acquire ends with the
+ * error. */
 void pawli_handle_abandon_part(struct pawl_lock *lock, size_t index);
 
-/* Gives pending acquires time for the rest of a slow login, and for their requests after it. */
+/* Extends the time limits of pending acquires while a slow login, begun at @began_ns, makes
+ * progress. They need time for the rest of the login and then for their own requests. */
 void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns);
-/* Cancels all acquires, releases or detaches all handles, and then finishes client->close_op. */
+/* Begins closing the client: cancels all acquires, and releases or detaches all handles.
+ * client->close_op finishes when the backend has completed that work. */
 void pawli_handles_drain(struct pawl_client *client);
-/* Detaches the holds that are still granted, so that the store can be closed. */
+/* Makes the backend forget the locks that are still held, without releasing them. A store can be
+ * closed only when it has no held locks. */
 void pawli_handles_detach_remaining(struct pawl_client *client);
 
 #endif

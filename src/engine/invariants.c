@@ -1,3 +1,4 @@
+/* Checks the numbered rules of invariants.h, in tests and sanitizer builds. */
 #include "engine/invariants.h"
 
 #include <stdbool.h>
@@ -18,11 +19,13 @@
 #include "util/list.h"
 #include "util/timers.h"
 
-/* The check runs in every turn of the loop. With thousands of locks, visiting all of them would
- * delay their renewals, so it visits only this many holds and this many leases. */
+/* The most holds, and the most leases, that one invariant check visits. The check runs in every
+ * loop iteration, so visiting thousands of locks would delay their renewals. */
 #define VISITS_MAX 64
 
-/* A timer that a timer callback sets to a time in the past is moved to just after that run. */
+/* Returns whether a timer fires by @deadline_ns, or is already due. The extra nanosecond is needed
+ * because a timer that a timer callback sets to a past time is moved to 1 ns after the current
+ * run. */
 static bool fires_by(int64_t timer_ns, int64_t deadline_ns)
 {
     return timer_ns <= deadline_ns || timer_ns <= pawli_boot_ns() + 1;

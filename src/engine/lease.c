@@ -1,4 +1,5 @@
-/* Carries out the decisions of core/lease_fsm.h: renews leases and notifies their parts. */
+/* The watchdog. It renews leases and notifies their holders as core/lease_fsm.h decides. This file
+ * also implements re-entry, extending a lease, and the check whether a lock is still held. */
 #include "engine/lease.h"
 
 #include <stdatomic.h>
@@ -33,7 +34,8 @@
 #define RENEWAL_GRID_DIVISOR 100
 #define RENEWAL_GRID_MAX_NS (100 * PAWLI_NS_PER_MS)
 #define COSTLY_RENEWAL_GRID_DIVISOR 30
-/* The store learns of nested parts only if they last this long, so a short one costs no request. */
+/* How long after a local re-entry a renewal updates the re-entry count in the store. A re-entry
+ * that is released sooner costs no request. */
 #define COUNT_DELAY_MS 50
 #define ADAPTED_TIMEOUT_MIN_MS 1000
 #define DURATION_TEXT_LEN 24
@@ -78,7 +80,8 @@ void pawli_part_unref(struct pawli_part *part)
 
 /* ---- The lease table ---- */
 
-/* Has the name and the owner of a live lease. */
+/* Returns any part of a live lease. The lease does not store its name and owner, so callers read
+ * them from this part. */
 static struct pawli_part *first_part(const struct pawli_lease *lease)
 {
     return pawli_part_at(lease->parts.next);
@@ -135,7 +138,8 @@ static void notify_parts(struct pawli_lease *lease, enum pawl_event event, int r
         part->notify(part, event, result);
 }
 
-/* Returns the reason that counts: the first one that any thread recorded. */
+/* Marks the lease as lost, and returns the reason. If any thread has already recorded a reason,
+ * that one stays and is returned, so that all callers see the same. */
 static int record_loss(struct pawli_lease *lease, int reason)
 {
     int recorded = 0;
@@ -169,7 +173,7 @@ void pawli_part_release_hold(struct pawli_part *part, int lost)
         client->backend->release(client->store, &part->hold, lost, pawli_part_expiry_ns(part));
 }
 
-/* Writes "180 s" or "1500 ms". */
+/* Formats a duration for the log, such as "180 s" or "1500 ms". */
 static const char *format_duration(int64_t ms, char ret_text[DURATION_TEXT_LEN])
 {
     bool whole = ms % 1000 == 0;
@@ -179,7 +183,8 @@ static const char *format_duration(int64_t ms, char ret_text[DURATION_TEXT_LEN])
     return ret_text;
 }
 
-/* The bindings append the name of their setting to the two lines about the maximum hold. */
+/* Warns that a lock has used two thirds of its maximum hold time. The text names no option, because
+ * each binding appends its own name for the setting. */
 static void log_max_hold_near(const struct pawli_lease *lease)
 {
     const struct pawli_name *held = first_part(lease)->hold.name;
@@ -219,15 +224,17 @@ static void handle_loss(const struct pawli_part *part, int reason)
     pawli_count_loss(&client->stats, reason);
     log_loss(part, reason);
     notify_parts(lease, PAWL_EVENT_LOST, reason);
-    /* A revoked lock is still in the store, and its holder may still be working. It must keep
-     * excluding others until the holder releases it or it expires. */
+    /* Do not release a lock that an operator has revoked. It is still in the store, and its holder
+     * may still be working, so it must keep excluding others until the holder releases it or it
+     * expires. */
     if (reason == PAWL_ELOST_REVOKED)
         return;
     FOR_EACH (struct pawli_part, member, &lease->parts, lease_link)
         pawli_part_release_hold(member->stored, reason);
 }
 
-/* Copies the state that other threads read. */
+/* Copies the state machine's values into the lease's atomic members, where pawl_lock_check() reads
+ * them from other threads. */
 static void publish_state(struct pawli_lease *lease)
 {
     const struct pawli_lease_fsm *fsm = &lease->fsm;
@@ -237,16 +244,18 @@ static void publish_state(struct pawli_lease *lease)
     STORE_RELAXED(lease->auto_renew, fsm->renew_on);
     STORE_RELAXED(lease->freeze_threshold_ns, pawli_freeze_threshold_ns(fsm->lease_ms));
     STORE_RELAXED(lease->max_hold_end_ns, fsm->max_hold_end_ns);
-    /* pawl_lock_fd() stores its descriptor and then reads this flag. The loop stores the flag and
-     * then reads the descriptor. With sequential consistency at least one sees the other's write,
-     * so the descriptor is signaled. */
+    /* This store must be sequentially consistent. pawl_lock_fd() stores its descriptor and then
+     * reads this flag, while the loop stores the flag and then reads the descriptor. With weaker
+     * ordering both could miss the other's write, and the descriptor would never be signaled. */
     if (LOAD_RELAXED(lease->expiring) != expiring)
         atomic_store(&lease->expiring, expiring);
     STORE_RELAXED(lease->unstepped_until_ns, fsm->valid_until_ns + fsm->clock_step_ns);
     atomic_store_explicit(&lease->valid_until_ns, fsm->valid_until_ns, memory_order_release);
 }
 
-/* A renewal is urgent if it repeats a failed one, or has little time left. */
+/* Returns the interval to whose multiples renewal times are rounded up, so that renewals form
+ * batches. A store with costly renewals gets a longer interval, unless this renewal is urgent: it
+ * repeats a failed one, or less than half of the lease is left. */
 static int64_t renewal_grid_ns(const struct pawli_lease *lease)
 {
     const struct pawli_lease_fsm *fsm = &lease->fsm;
@@ -273,9 +282,12 @@ static int64_t align_renewal_ns(const struct pawli_lease *lease, int64_t wake_ns
                                                                                  : wake_ns;
 }
 
-/* If a connection dies silently, a short lease would end before the default command timeout
- * replaces it. Replies that take half of a lease cannot keep it anyway, so that is the timeout. The
- * longest lease decides, because on a slow store a needless reconnect could lose it. */
+/* Lowers the default command timeout to half of the lease while the client holds only short leases.
+ * If a connection dies silently, such a lease would expire before the normal timeout replaces the
+ * connection. Replies that take over half of the lease could not keep the lock anyway.
+ *
+ * With several leases the longest one decides, because on a slow store a needless reconnect could
+ * lose that lock. */
 static void adapt_command_timeout(const struct pawli_lease *lease)
 {
     struct pawl_client *client = lease->client;
@@ -288,6 +300,7 @@ static void adapt_command_timeout(const struct pawli_lease *lease)
             MIN(MAX(least_ms, needed_ms), client->opts.command_timeout_ms);
 }
 
+/* Passes an event to the lease's state machine, and carries out the resulting effects. */
 static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event event)
 {
     struct pawl_client *client = lease->client;
@@ -296,12 +309,15 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
 
     if (!pawli_lease_is_live(lease))
         return;
-    if (lost != 0) /* another thread noticed a loss, which is final */
+    /* A loss that pawl_lock_check() has reported on another thread is final. It overrides the
+     * event, even a successful renewal. */
+    if (lost != 0)
         event = (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LOST, .code = lost };
     event.now_ns = pawli_boot_ns();
     pawli_lease_fsm_step(&lease->fsm, &event, &effects);
-    /* The notifications below wake the holder, which calls pawl_lock_check(). If no reason were
-     * recorded yet, that call would derive its own from the clock, and the two could differ. */
+    /* Record the reason for the loss before notifying the holder. If the holder called
+     * pawl_lock_check() first, that call would derive its own reason from the clock, which could
+     * differ from the reason in the event. */
     if (effects.notify_lost)
         lost = record_loss(lease, effects.result);
     publish_state(lease);
@@ -342,7 +358,9 @@ void pawli_lease_lose(struct pawli_part *part, int reason)
 
     lease_step(lease,
                (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_REFUSED, .code = reason });
-    if (!lease->loss_notified) /* the lease had ended, and its last release found it gone */
+    /* The state machine ignores a lease that has ended. If the final release found the lock gone,
+     * the loss must still be logged and counted. */
+    if (!lease->loss_notified)
         handle_loss(part, record_loss(lease, reason));
 }
 
@@ -359,20 +377,22 @@ void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event 
     while (link != &client->leases) {
         struct pawli_lease *lease = PAWLI_CONTAINER(link, struct pawli_lease, link);
 
-        link = link->next; /* the step may end this lease */
+        link = link->next; /* advance first: lease_step() may remove this lease from the list */
         lease_step(lease, event);
     }
 }
 
-/* How long the machine was frozen since the store last confirmed the lease. Any thread. */
+/* Returns how long the virtual machine was frozen since the store last confirmed the lease, or 0.
+ * Any thread may call it. */
 static int64_t frozen_ns(const struct pawli_lease *lease, int64_t now_ns)
 {
     return pawli_freeze_grown_ns(pawli_real_ns() - now_ns, LOAD_RELAXED(lease->clock_offset_ns),
                                  LOAD_RELAXED(lease->freeze_threshold_ns));
 }
 
-/* Records that a request sent at sent_ns confirmed the lease. Returns true if the machine may have
- * been frozen since the previous confirmation, which makes the previous deadline too late. */
+/* Records that a request sent at @sent_ns confirmed the lease. Returns true if the machine may have
+ * been frozen since the previous confirmation. The local clock stood still then, so the previous
+ * deadline is too late and must be replaced. */
 static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
 {
     const struct pawl_client *client = lease->client;
@@ -416,7 +436,8 @@ static void on_wake(struct pawli_task *task)
 
 /* ---- Renewal ---- */
 
-/* In an outage, every lock retries many times. So an error is a warning only if it is new. */
+/* Counts and logs the result of a renewal. During an outage every lock retries many times, so an
+ * error is logged as a warning only if it differs from the previous result. */
 static void report_renewal(struct pawli_lease *lease, int result, int previous_result, bool late,
                            int64_t now_ns)
 {
@@ -506,7 +527,9 @@ void pawli_leases_send_renewals(struct pawl_client *client)
 
 /* ---- Parts that join and leave ---- */
 
-/* A lease is as long as that of its longest part, and is renewed if any part wants that. */
+/* Returns the event that sets a shared lease to what its handles need, leaving out @except. The
+ * lease gets the longest length that any handle has, and is renewed unless all have
+ * PAWL_NO_RENEW. */
 static struct pawli_lease_fsm_event combine_parts(struct pawli_lease *lease,
                                                   const struct pawli_part *except)
 {
@@ -522,7 +545,7 @@ static struct pawli_lease_fsm_event combine_parts(struct pawli_lease *lease,
     return event;
 }
 
-/* Applies a successful re-entry or extend. */
+/* Updates the lease's length and deadline after the store has confirmed a re-entry or an extend. */
 static void apply_extension(struct pawli_lease *lease, int64_t sent_ns, int64_t ttl_ms)
 {
     struct pawli_lease_fsm_event event = combine_parts(lease, NULL);
@@ -533,7 +556,8 @@ static void apply_extension(struct pawli_lease *lease, int64_t sent_ns, int64_t 
     lease_step(lease, event);
 }
 
-/* The new lease has no references. A live lease always has a part, which keeps it allocated. */
+/* Creates the lease for a new grant, or returns NULL if there is no memory. Its reference count is
+ * 0, so the caller must add a part at once, which keeps it allocated. */
 static struct pawli_lease *lease_new(const struct pawli_part *part, const struct pawli_grant *grant)
 {
     struct pawl_client *client = part->client;
@@ -584,8 +608,9 @@ static void add_hold(struct pawli_lease *lease, struct pawli_part *part, int hol
     if (hold_count == 0) {
         for (struct pawli_list *link = lease->holds.next; link != &lease->holds; link = link->next)
             hold_count++;
-        /* Replies can arrive out of order. A higher count means that the reply to a later
-         * re-entry has already included this hold. */
+        /* The store reported no re-entry count, so it was computed from this client's holds. Do not
+         * lower the known count: replies can arrive out of order, and the reply to a later re-entry
+         * may already have included this hold. */
         if (hold_count + lease->n_nested < lease->hold_count)
             return;
     }
@@ -603,7 +628,9 @@ int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant)
         apply_extension(lease, grant->sent_ns, grant->ttl_ms);
         return 0;
     }
-    if (lease != NULL) /* a new token means that the owner's earlier grant is gone */
+    /* A re-entry would have kept the fencing token. A new token means that the store no longer had
+     * the owner's earlier lock, so report that one as lost. */
+    if (lease != NULL)
         pawli_lease_lose(first_part(lease), PAWL_ELOST_TAKEN);
     lease = lease_new(part, grant);
     if (lease == NULL)
@@ -613,7 +640,8 @@ int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant)
     return 0;
 }
 
-/* Changes the number of parts that rely on a hold, and schedules the renewal that shows it. */
+/* Adjusts the re-entry count by @change after a re-entry or release that sent no request. Schedules
+ * a renewal that writes the new count to the store, where operators can see it. */
 static void change_count(struct pawli_part *stored, int change)
 {
     struct pawli_lease *lease = stored->lease;
@@ -634,9 +662,10 @@ static bool is_healthy(struct pawli_lease *lease)
     return pawli_lease_check(lease) == 0 && lease->fsm.last_failure == 0 && !lease->fsm.at_risk;
 }
 
-/* Two kinds of part need a hold of their own. The store applies a minimum hold time when a hold is
- * released, and a nested part releases nothing. And the store learns of nested parts through a
- * renewal, which would prolong a lease that must not be renewed. */
+/* Returns whether this acquire may share one hold in the store with a re-entry. With a minimum hold
+ * time it may not: the store applies that time on release, and a local re-entry sends no release.
+ * With PAWL_NO_RENEW it may not either: the store learns of local re-entries through a renewal,
+ * which would prolong the lease. */
 static bool can_share_hold(const struct pawli_part *part)
 {
     return part->hold.min_hold_ms == 0 && (part->hold.flags & PAWL_NO_RENEW) == 0;
@@ -658,8 +687,8 @@ bool pawli_lease_nest(struct pawli_part *part)
         if (!can_nest_in(outer, part))
             continue;
         part->stored = pawli_part_ref(outer->stored);
-        /* The store may have rounded the outer part's lease up to its minimum. The same would apply
-         * to this part. */
+        /* Use the effective lease of the outer acquire. The store may have rounded it up to its
+         * minimum, and would have done the same for this re-entry. */
         part->lease_ms = outer->lease_ms;
         add_part(lease, part);
         change_count(part->stored, 1);
@@ -673,10 +702,10 @@ bool pawli_lease_leave(struct pawli_part *part)
     struct pawli_lease_fsm_event event = combine_parts(part->lease, part);
     bool last = part->stored->hold.count == 1; /* model: reentry/leave */
 
-    if (event.lease_ms == 0) /* no other part */
+    if (event.lease_ms == 0) /* no other handle shares the lease, so the lease ends */
         event.kind = PAWLI_LEASE_RELEASE;
-    /* Another thread may have recorded a loss that the loop has not reported yet. Step while the
-     * part is still in the lease, so that it is notified too. */
+    /* Run the state machine before removing the part. Another thread may have recorded a loss that
+     * the loop has not reported yet, and this part's handle must get that event. */
     lease_step(part->lease, event);
     if (last)
         pawli_list_remove(&part->stored->hold.link);
@@ -707,7 +736,9 @@ static void on_extended(struct pawli_renewal *renewal, int result, int64_t sent_
         apply_extension(part->lease, sent_ns, ttl_ms);
         result = atomic_load(&part->lease->expiring) ? PAWL_EXPIRING : 0;
     } else if (result == PAWL_ELOST_TAKEN && pawli_list_empty(&renewal->hold->link)) {
-        result = PAWL_ENOTHELD; /* the hold's release overtook the request */
+        /* The handle was released while the extend was in flight, so the missing lock is no
+         * loss. */
+        result = PAWL_ENOTHELD;
     } else if (pawl_is_lost(result) && part->stored->state == PAWLI_HOLD_GRANTED) {
         pawli_lease_lose(part, result);
     }
@@ -777,10 +808,10 @@ static int64_t remaining_ns(const struct pawli_lease *lease, int64_t *ret_frozen
     left_ns = atomic_load_explicit(&lease->valid_until_ns, memory_order_acquire) - now_ns;
     if (will_renew(lease))
         return left_ns;
-    /* After a freeze of the machine, a renewal normally shows whether the lease still exists. This
-     * lease gets none, so the freeze counts as elapsed time. The same freeze may already have
-     * shortened valid_until_ns as a step of the store's clock, so start from the deadline without
-     * such steps. */
+    /* This lease will not be renewed, so no renewal can show whether it has survived a freeze of
+     * the virtual machine. Count the frozen time as elapsed. The same freeze may also have looked
+     * like a jump of the store's clock, and shortened valid_until_ns. Start from the deadline
+     * without such jumps, so that the time is not subtracted twice. */
     after_freeze_ns = LOAD_RELAXED(lease->unstepped_until_ns) - now_ns - *ret_frozen_ns;
     return after_freeze_ns < left_ns ? after_freeze_ns : left_ns;
 }

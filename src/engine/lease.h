@@ -1,8 +1,9 @@
-/* Leases and their parts. A part is what one handle has of one name. All parts of a client with the
- * same name and owner share one lease, which has the deadline and the watchdog.
+/* Leases and their parts. A part represents one lock name of one handle. All parts of a client with
+ * the same name and owner share one lease, which has the deadline and the watchdog.
  *
- * A part either has its own hold in the store, or is nested: it re-entered without a request and
- * relies on the hold of another part. A hold ends with the last part that relies on it.
+ * A hold is one acquire that the store knows of. A part either has its own hold, or is nested: it
+ * re-entered without a request and relies on the hold of another part. A hold is released with the
+ * last part that relies on it.
  *
  * docs/engine.md has a diagram, and invariants.h the rules. */
 #ifndef PAWLI_ENGINE_LEASE_H
@@ -26,99 +27,125 @@
 
 struct pawl_owner {
     char text[PAWL_OWNER_TEXT_MAX + 1];
-    bool is_imported; /* parsed from its text */
+    bool is_imported; /* created by pawl_owner_parse(), so it may hold locks in another process */
 };
 
-/* What the backend is doing with a part's hold. */
+/* The progress of a hold, which is one acquire of one name in the store. */
 enum pawli_hold_state {
     PAWLI_HOLD_NEW,
-    PAWLI_HOLD_DEFERRED, /* waits for admission, and is then new again */
+    PAWLI_HOLD_DEFERRED, /* waits inside the client; returns to NEW when it may go to the store */
     PAWLI_HOLD_ACQUIRING,
     PAWLI_HOLD_GRANTED,
     PAWLI_HOLD_ENDING /* canceled, failed, released or detached */
 };
 
+/* One lock name of one handle. */
 struct pawli_part {
     atomic_uint refs;
     struct pawl_client *client;
     struct pawl_owner owner;
-    /* The part has no reference to it. It is valid while the part is being acquired, belongs to a
-     * lease or is being released. If a nested part is the last to leave, its handle takes this
-     * place, so that it gets the result of the release. NULL once an acquire has abandoned it. */
+    /* The handle that gets this part's results. The pointer is not a counted reference: it is valid
+     * only while the part is being acquired, belongs to a lease or is being released. If a re-entry
+     * that shares this part's hold is released last, the pointer changes to that re-entry's handle,
+     * which waits for the store's reply. NULL once an acquire has given up this part. */
     struct pawl_lock *handle;
     void (*notify)(struct pawli_part *part, enum pawl_event event, int result);
-    struct pawli_lease *lease; /* set before the user gets the handle */
-    struct pawli_part *stored; /* has the hold: this part, or a reference to another if nested */
-    _Atomic int64_t lease_ms;  /* effective lease */
-    atomic_bool delivered;     /* the user has received the handle */
+    /* NULL until the grant; set before the application gets the handle. */
+    struct pawli_lease *lease;
+    /* The part whose hold is in the store. That is normally this part itself. For a re-entry that
+     * sent no request, it is a counted reference to the part of an earlier acquire. */
+    struct pawli_part *stored;
+    _Atomic int64_t lease_ms; /* the lease in effect, which can differ from the requested one */
+    atomic_bool delivered;    /* the user has received the handle */
 
-    /* Loop only. */
+    /* Only the thread that runs the event loop may use the remaining members. */
     int64_t requested_ms; /* the lease that the acquire or the last extend asked for */
-    int64_t max_hold_ms;  /* this and grace_ms apply if the part starts a new lease */
+    /* The maximum hold time and the grace period. They apply only if this part starts a new lease:
+     * a re-entry keeps the limits of the existing lease. */
+    int64_t max_hold_ms;
     int64_t grace_ms;
     enum pawli_hold_state state;
     struct pawli_admission admission;
     struct pawli_list active_link; /* in client->active_parts */
     struct pawli_list lease_link;  /* in lease->parts */
-    bool detached;  /* a handle that relied on the hold was detached, so it must not be released */
+    /* A handle that shares this part's hold was detached, so the hold must be left in the store and
+     * not released. */
+    bool detached;
     bool waited;    /* the acquire found the lock busy in the store */
-    bool reentered; /* its owner already held the lock */
+    bool reentered; /* the owner already held the lock when this part acquired it */
     bool at_risk;   /* got PAWL_EVENT_AT_RISK, and no PAWL_EVENT_RECOVERED yet */
-    enum pawl_event early_event; /* the last event while the acquire was running */
-    int early_result;            /* 0 if there was none, or if the lease has recovered */
+    /* The last event that occurred before the whole acquire had finished. It is reported when the
+     * acquire ends. */
+    enum pawl_event early_event;
+    int early_result; /* result of early_event; 0 if there is no event to report */
     struct {
-        bool pending;        /* the handle waits for the result */
-        bool caller_waiting; /* and so does its caller */
-        bool maybe_executed; /* an attempt got no reply */
-        int error;           /* of the last attempt */
+        bool pending;        /* the handle waits for the store's reply to the release */
+        bool caller_waiting; /* the application waits for the result of the release */
+        bool maybe_executed; /* an attempt got no reply, so it may have released the lock */
+        int error;           /* the error of the last attempt to release, or 0 */
         char *detail;
-        int64_t confirmed_ns; /* end of the last confirmed lease */
+        int64_t confirmed_ns; /* when the lock expires in the store, as last confirmed */
     } release;
-    struct pawli_hold hold; /* must be last: the backend's state follows it */
+    struct pawli_hold hold; /* must be last: the backend's private state follows it in memory */
 };
 
+/* A lock that one owner holds through this client: its token, its deadline and its watchdog. */
 struct pawli_lease {
     atomic_uint refs;
-    struct pawl_client *client; /* kept alive by the parts */
+    /* Not a counted reference: the lease's parts keep the client alive. */
+    struct pawl_client *client;
     uint64_t token;
-    int64_t max_hold_ms; /* or PAWL_UNLIMITED */
+    int64_t max_hold_ms; /* the maximum hold time, or PAWL_UNLIMITED */
 
-    /* Read by pawl_lock_check() on any thread, without a mutex. */
+    /* Application threads read the following members without a mutex, as in pawl_lock_check(). */
     _Atomic int64_t valid_until_ns;
-    _Atomic int64_t unstepped_until_ns; /* valid_until_ns, ignoring steps of the store's clock */
+    /* What valid_until_ns would be if forward jumps of the store's clock had not shortened it. */
+    _Atomic int64_t unstepped_until_ns;
     _Atomic int64_t max_hold_end_ns;
-    _Atomic int64_t clock_offset_ns;     /* REALTIME - BOOTTIME at the last confirmation */
-    _Atomic int64_t freeze_threshold_ns; /* more growth of that offset means a VM freeze */
-    _Atomic int lost;                    /* 0 or PAWL_ELOST_*; the first thread to notice sets it */
+    /* Wall clock minus boot clock when the store last confirmed the lease. If the difference grows,
+     * the virtual machine may have been frozen. */
+    _Atomic int64_t clock_offset_ns;
+    /* If the wall clock gains more than this on the boot clock, the machine counts as having been
+     * frozen. */
+    _Atomic int64_t freeze_threshold_ns;
+    _Atomic int lost; /* 0 or PAWL_ELOST_*; the first thread to notice sets it */
     _Atomic int hold_count;
     atomic_bool expiring;
     atomic_bool failing; /* the last renewal failed or has no reply yet */
     atomic_bool auto_renew;
-    _Atomic(const char *) doubt; /* why only a renewal can show that it is held, or NULL */
+    /* Why the lock may have ended early, such as a clock jump, or NULL. pawl_lock_check() returns
+     * PAWL_EUNCONFIRMED with this text until a renewal succeeds. */
+    _Atomic(const char *) doubt;
     atomic_bool wake_posted;
     struct pawli_task wake;
 
-    /* Loop only. */
+    /* Only the thread that runs the event loop may use the remaining members. */
     struct pawli_lease_fsm fsm;
     struct pawli_timer timer;
     struct pawli_renewal renewal;
     struct pawli_map_node table_node;
-    struct pawli_list link;         /* in client->leases until it ends */
-    struct pawli_list due_link;     /* in client->renewals_due */
-    struct pawli_list parts;        /* referenced; never empty while the lease is live */
-    struct pawli_list holds;        /* that those parts rely on */
-    int n_nested;                   /* parts minus holds */
-    int n_nested_sent;              /* at the last renewal, which told the store */
-    struct pawli_timer count_timer; /* set while those two differ */
+    struct pawli_list link;     /* in client->leases until the lease is released or lost */
+    struct pawli_list due_link; /* in client->renewals_due */
+    /* One part for each handle that shares the lease. The list has a reference to each, and is
+     * never empty before the lease ends. */
+    struct pawli_list parts;
+    struct pawli_list holds; /* the owner's acquires of this lock that went to the store */
+    int n_nested;            /* re-entries that sent no request: parts minus holds */
+    int n_nested_sent;       /* the n_nested that the last renewal reported to the store */
+    /* Triggers a renewal that updates the re-entry count in the store. Set while n_nested differs
+     * from n_nested_sent. */
+    struct pawli_timer count_timer;
     int64_t granted_ns;
     int64_t requested_until_ns; /* latest expiry that a renewal or extend asked for */
-    int64_t round_trip_ns;      /* of the request that last confirmed it */
-    int64_t warn_ns; /* when to log that the maximum hold is near; PAWLI_NEVER afterwards */
-    bool was_used;   /* by an acquire that has got all its names */
+    int64_t round_trip_ns;      /* duration of the last request that confirmed the lease */
+    int64_t warn_ns; /* when to warn that the maximum hold time is near; then PAWLI_NEVER */
+    /* An acquire has succeeded with this lease. A name that a multi-key acquire released unused
+     * does not count in the statistics of hold times. */
+    bool was_used;
     bool loss_notified;
 };
 
-/* ---- Any thread ---- */
+/* ---- Functions that any thread may call ---- */
 
 static inline struct pawli_part *pawli_part_of(struct pawli_hold *hold)
 {
@@ -133,48 +160,55 @@ static inline struct pawli_part *pawli_part_at(struct pawli_list *link)
 struct pawli_part *pawli_part_ref(struct pawli_part *part);
 void pawli_part_unref(struct pawli_part *part);
 
-/* Returns 0, PAWL_EXPIRING, PAWL_EUNCONFIRMED or PAWL_ELOST_*. Reads the clock itself, so it
- * detects an expiry even if the loop is stalled. */
+/* Checks whether the lease is still held. Returns 0, PAWL_EXPIRING, PAWL_EUNCONFIRMED or
+ * PAWL_ELOST_*. It reads the clock itself, so it detects an expiry even if the event loop is
+ * stalled. */
 int pawli_lease_check(struct pawli_lease *lease);
-/* Time until the local deadline. May be negative. */
+/* Returns how much longer the holder may trust the lease without a renewal. May be negative. */
 int64_t pawli_lease_remaining_ns(const struct pawli_lease *lease);
-/* Prepares an extend for the caller to run or post. Returns NULL if there is no memory. */
+/* Creates the operation for pawl_lock_extend(), which the caller must start. Returns NULL if there
+ * is no memory. */
 struct pawli_operation *pawli_part_extend_op(struct pawli_part *part, int64_t lease_ms);
 
-/* ---- Loop only ---- */
+/* ---- Functions that must run on the event loop ---- */
 
 static inline bool pawli_lease_is_live(const struct pawli_lease *lease)
 {
     return !pawli_list_empty(&lease->link);
 }
 
-/* The live lease with the name and owner of this part, or NULL. */
+/* Returns the lease with which the part's owner currently holds the same name in this client, or
+ * NULL. */
 struct pawli_lease *pawli_lease_find(const struct pawli_part *part);
-/* Adds a granted part to its lease. Returns 0 or PAWL_ENOMEM. */
+/* Attaches a part that the store has just granted to its owner's lease on that name, and creates
+ * the lease if there is none. Returns 0 or PAWL_ENOMEM. */
 int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant);
-/* Adds a new part to its owner's lease without a request. Returns false if it needs the store. */
+/* Tries to re-enter without a request, by adding @part to the lease that its owner already has.
+ * Returns false if the acquire has to go to the store. */
 bool pawli_lease_nest(struct pawli_part *part);
 /* Removes a part from its lease, which ends with its last part. Returns true if no other part
- * relies on the same hold. */
+ * shares the same hold, so that the caller must release the hold in the store. */
 bool pawli_lease_leave(struct pawli_part *part);
 /* Renews the lease now, to find out whether it still exists. */
 void pawli_lease_revalidate(struct pawli_lease *lease);
 /* Records a loss of the part's lease that the store reported, unless one is already recorded. */
 void pawli_lease_lose(struct pawli_part *part, int reason);
 
-/* When the hold expires in the store at the latest, if every request that was sent took effect. */
+/* Returns when the lock expires in the store at the latest, assuming that even the renewals without
+ * a reply took effect. */
 int64_t pawli_part_expiry_ns(const struct pawli_part *part);
-/* Passes the hold to the backend's release, if it is still granted. lost is 0 or PAWL_ELOST_*.
- * If the user never received the handle, no minimum hold time applies. A detached hold is left in
- * the store. */
+/* Asks the backend to release the part's hold, if it is still granted. A detached hold is left in
+ * the store instead. @lost is 0, or the PAWL_ELOST_* reason. If the application never received the
+ * handle, no work has run, so the minimum hold time is not applied. */
 void pawli_part_release_hold(struct pawli_part *part, int lost);
 
 void pawli_leases_send_renewals(struct pawl_client *client);
 /* Makes all leases report PAWL_EUNCONFIRMED until they are renewed. @reason must be static. */
 void pawli_leases_mark_unconfirmed(struct pawl_client *client, const char *reason);
-/* Passes PAWLI_LEASE_UP or PAWLI_LEASE_REVALIDATE to all leases. */
+/* Notifies every lease that the store has reconnected (PAWLI_LEASE_UP), or that it must be renewed
+ * at once (PAWLI_LEASE_REVALIDATE). */
 void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event event);
-/* Ends all leases without notifying their parts. */
+/* Stops renewing all leases when the store is closed, without sending events to their holders. */
 void pawli_leases_drop(struct pawl_client *client);
 
 #endif

@@ -1,3 +1,4 @@
+/* Requests and releases the names of a multi-key acquire, as core/multi_key_fsm.h decides. */
 #include "engine/multi_key.h"
 
 #include <stdatomic.h>
@@ -32,7 +33,8 @@ static enum pawli_name_state state_of(const struct pawli_part *part)
     return part->waited ? PAWLI_NAME_QUEUED : PAWLI_NAME_REQUESTED;
 }
 
-/* The waiters for a name that the owner holds do not count, because a re-entry passes them. */
+/* Returns how many of this client's acquires wait for the part's name. Returns 0 if the owner
+ * already holds that name through another handle, because a re-entry does not queue behind them. */
 static int count_waiters(const struct pawli_part *part)
 {
     int n_waiters = pawli_admission_count_waiters(part->client, part->hold.name);
@@ -81,7 +83,7 @@ static void advance(struct pawl_lock *lock, bool may_abandon)
             pawli_loop_timer_set(lock->client->loop, &lock->multi_key.timer, action.due_ns);
             break;
         }
-        /* A request can complete at once, which calls this function again or ends the acquire. */
+        /* Guard against recursion: a request can complete at once and call advance() again. */
         lock->multi_key.is_acting = true;
         if (requests)
             request_parts(lock, &action);
@@ -96,8 +98,9 @@ static void on_timer(struct pawli_timer *timer)
 {
     struct pawl_lock *lock = PAWLI_CONTAINER(timer, struct pawl_lock, multi_key.timer);
 
-    /* A canceled acquire ends when the backend reports the canceled part. If that part were
-     * abandoned, its result would no longer reach the handle. */
+    /* Do nothing if the acquire was canceled or the client is closing. Such an acquire ends when
+     * the backend confirms the cancellation of a name. If that name were abandoned now, the
+     * confirmation would not reach the handle. */
     if (!lock->acquire_op.done && !atomic_load(&lock->client->closed))
         advance(lock, true);
 }
@@ -111,7 +114,8 @@ int pawli_multi_key_prepare(struct pawl_lock *lock)
         return PAWL_ENOMEM;
     fsm->n_names = lock->n_parts;
     fsm->deadline_ns = hold->deadline_ns;
-    /* Two tries that requested their names together could each get one, and both fail. */
+    /* A try takes its names one by one in sorted order. If two tries requested the same names in
+     * parallel, each could get one name, and both would fail. */
     fsm->keeps_names = hold->try_once;
     lock->multi_key.fsm = fsm;
     lock->multi_key.advance = advance;

@@ -1,3 +1,4 @@
+/* Delivers the results of public calls, to blocked threads and to completion callbacks. */
 #include "engine/operation.h"
 
 #include <stdatomic.h>
@@ -16,20 +17,25 @@
 #include "util/list.h"
 #include "util/map.h"
 
-/* A caller waits this much past its deadline. Only the loop can tell a busy lock from an
- * unreachable store, and its thread may be scheduled late. */
+/* How long a blocked caller waits past its deadline before it gives up by itself. It prefers the
+ * event loop's result, because only the loop can distinguish a busy lock from an unreachable store,
+ * and the loop's thread may be scheduled late. */
 #define SLACK_NS (200 * PAWLI_NS_PER_MS)
-/* Close needs no result, only enough time to send its releases. */
+/* How long pawl_client_close() waits past its deadline. This is short, because closing needs no
+ * result from the loop, only enough time to send its releases. */
 #define CLOSE_SLACK_NS (20 * PAWLI_NS_PER_MS)
 
-/* Callbacks can start new calls without end. This bound lets the caller's event loop run. */
+/* The most callbacks that one pawl_client_dispatch() runs. Callbacks can keep starting new calls,
+ * so without a limit it might never return to the application's event loop. */
 #define DISPATCH_MAX 10000
-/* Send the callbacks' requests in portions, so that the store works while more callbacks run. */
+/* After this many callbacks, a dispatch sends the requests that they have started, so that the
+ * store works on them while the remaining callbacks run. */
 #define DISPATCH_SEND_INTERVAL 16
 
 /* ---- The completion queue ---- */
 
-/* The dispatches of this thread. They nest, because a callback may dispatch another client. */
+/* The stack of pawl_client_dispatch() calls that this thread is inside. There can be several,
+ * because a callback may dispatch another client. */
 static _Thread_local const struct dispatch {
     const struct pawl_client *client;
     const struct dispatch *outer;
@@ -44,7 +50,8 @@ bool pawli_dispatching(const struct pawl_client *client)
     return dispatch != NULL;
 }
 
-/* A waiting thread sleeps either on the condition variable or in the loop. */
+/* Wakes the threads that wait in pawl_client_dispatch(). Each sleeps either on the condition
+ * variable or in the event loop's poll, so both are signaled. */
 static void notify_waiters_locked(struct pawl_client *client)
 {
     if (client->completions.n_waiting == 0)
@@ -53,7 +60,9 @@ static void notify_waiters_locked(struct pawl_client *client)
     pawli_loop_wake(client->loop);
 }
 
-/* A dispatching thread signals only at its end, for the completions that it leaves. */
+/* Announces queued completion callbacks through pawl_client_fd() and to waiting threads. A thread
+ * inside pawl_client_dispatch() skips this, because it runs the callbacks itself. It announces any
+ * that are left when it returns. */
 static void signal_locked(struct pawl_client *client)
 {
     struct pawli_completions *queue = &client->completions;
@@ -114,8 +123,9 @@ static bool must_wait(struct pawl_client *client, int64_t until_ns)
     return wait;
 }
 
-/* First runs the loop on this thread for a short time, which saves two thread switches per request.
- * Then waits for the engine thread. */
+/* Blocks until a completion callback is ready, the wait is interrupted or @deadline_ns passes. It
+ * first runs the event loop on this thread for a short time, which saves two thread switches per
+ * request. After that it sleeps and leaves the loop to the engine thread. */
 static void wait_for_completion(struct pawl_client *client, int64_t deadline_ns)
 {
     struct pawli_completions *queue = &client->completions;
@@ -143,7 +153,8 @@ static void wait_for_completion(struct pawl_client *client, int64_t deadline_ns)
         pawli_runner_set_blocked(runner, false);
 }
 
-/* Returns the number of callbacks, or PAWL_EFORKED in a child that one of them forked. */
+/* Runs the queued completion callbacks and returns their number. If a callback calls fork(),
+ * returns PAWL_EFORKED in the child. */
 static int run_completions(struct pawl_client *client, bool will_wait)
 {
     int n = 0;
@@ -163,7 +174,7 @@ int pawli_completions_dispatch(struct pawl_client *client, int64_t wait_ms)
     const struct dispatch dispatch = { client, innermost };
     int rc = 0;
 
-    pawli_client_ref(client); /* another thread may close it meanwhile */
+    pawli_client_ref(client); /* another thread may close the client during the dispatch */
     innermost = &dispatch;
     if (wait_ms != 0) {
         wait_for_completion(client,
@@ -225,7 +236,8 @@ struct pawli_operation *pawli_operation_ref(struct pawli_operation *op)
 
 void pawli_operation_unref(struct pawli_operation *op)
 {
-    bool allocated = op->request != NULL; /* otherwise cleanup may free op with its container */
+    /* Read this first: if op is embedded in another object, cleanup may free both. */
+    bool allocated = op->request != NULL;
 
     if (atomic_fetch_sub_explicit(&op->refs, 1, memory_order_acq_rel) != 1)
         return;
@@ -278,8 +290,9 @@ int pawli_operation_result(const struct pawli_operation *op)
     return pawli_fail_text(op->result, op->detail != NULL ? op->detail : pawl_strerror(op->result));
 }
 
-/* Finishes an operation from outside the loop, and posts its cancel task with a reference. Returns
- * false if it had already finished. */
+/* Ends an operation with @result when its caller cancels it or times out. Also posts its cancel
+ * task, which stops the work on the loop and owns a reference. Returns false if the operation had
+ * already finished. */
 static bool abort_operation(struct pawli_operation *op, int result)
 {
     if (!pawli_operation_finish(op, result, "the operation did not complete in time"))
@@ -330,8 +343,9 @@ static int64_t abort_time_ns(const struct pawli_operation *op)
     return pawli_add_ns(op->deadline_ns, op == &op->client->close_op ? CLOSE_SLACK_NS : SLACK_NS);
 }
 
-/* Runs the loop on this thread for a short time, which saves two thread switches. Returns true if
- * the operation finished. Otherwise this thread is registered as blocked. */
+/* Starts @op and runs the event loop on the calling thread for a short time, which saves two thread
+ * switches. Returns true if the operation has finished. Otherwise this thread is registered as
+ * blocked, so that the engine thread takes over, and it must call wait_until_done(). */
 static bool run_inline(struct pawli_operation *op)
 {
     struct pawl_client *client = op->client;
@@ -377,7 +391,9 @@ int pawli_operation_run(struct pawli_operation *op, int64_t deadline_ns)
     if (!pawli_runner_try_enter(runner)) {
         pawli_runner_set_blocked(runner, true);
         pawli_client_post(op->client, &op->start);
-        pawli_runner_wake(runner); /* posting from a completion callback does not wake it */
+        /* Wake the engine thread explicitly, because posting a task from a completion callback does
+         * not. */
+        pawli_runner_wake(runner);
         wait_until_done(op);
     } else if (!run_inline(op)) {
         wait_until_done(op);

@@ -10,13 +10,15 @@
 #include "engine/context.h"
 #include "net/loop.h"
 
-/* Initializes a zeroed operation that is part of another object. It has one reference, which
- * belongs to the start task. That task always runs, but may find the client stopped. */
+/* Initializes a zeroed operation that is embedded in another object. Its one reference belongs to
+ * the @start task. That task runs even if the client has been closed, so it must not assume that
+ * the store exists. */
 void pawli_operation_init(struct pawli_operation *op, struct pawl_client *client,
                           void (*start)(struct pawli_task *task),
                           void (*cleanup)(struct pawli_operation *op));
-/* Allocates size zeroed bytes that begin with an operation. request runs on the loop unless the
- * store is closed. It either returns the result, or returns 0 and has the operation ended later.
+/* Allocates @size zeroed bytes that begin with an operation. When the operation starts, @request
+ * runs on the loop, unless the store is closed. A nonzero return value of @request ends the
+ * operation with that result. If it returns 0, it must arrange a call of pawli_operation_end().
  * Returns NULL and sets the error detail if there is no memory. */
 void *pawli_operation_new(struct pawl_client *client, size_t size,
                           int (*request)(struct pawli_operation *op),
@@ -24,12 +26,13 @@ void *pawli_operation_new(struct pawl_client *client, size_t size,
 struct pawli_operation *pawli_operation_ref(struct pawli_operation *op);
 void pawli_operation_unref(struct pawli_operation *op);
 
-/* Starts an operation and returns its result. Shortly after deadline_ns it is aborted. A caller
- * that uses op afterwards needs its own reference. An asynchronous call posts op->start instead. */
+/* Starts an operation, blocks until it has finished, and returns its result. The operation is
+ * aborted shortly after @deadline_ns. It may be freed on return, so a caller that uses @op
+ * afterwards needs its own reference. An asynchronous call posts op->start to the loop instead. */
 int pawli_operation_run(struct pawli_operation *op, int64_t deadline_ns);
-/* Makes the operation cancelable. ret_id may be NULL. Returns 0 or PAWL_ENOMEM. */
+/* Gives the operation an id for pawl_cancel(). @ret_id may be NULL. Returns 0 or PAWL_ENOMEM. */
 int pawli_operation_assign_id(struct pawli_operation *op, uint64_t *ret_id);
-/* Returns false if no pending operation has this id. */
+/* Ends the pending operation with this id with PAWL_ECANCELED. Returns false if there is none. */
 bool pawli_operation_cancel(struct pawl_client *client, uint64_t id);
 
 /* Sets the result and notifies the caller. Returns false if there already is a result. */
@@ -41,13 +44,15 @@ int pawli_operation_result(const struct pawli_operation *op);
 
 /* Implements pawl_client_dispatch(). */
 int pawli_completions_dispatch(struct pawl_client *client, int64_t wait_ms);
-/* True if this thread is inside that function, which makes wakeups unnecessary. */
+/* Returns whether this thread is inside pawl_client_dispatch() for @client. Such a thread runs new
+ * tasks and completion callbacks itself, so it need not wake another thread for them. */
 bool pawli_dispatching(const struct pawl_client *client);
-/* Runs the oldest completion. Returns false if there is none. */
+/* Runs the callback of the oldest finished asynchronous call. Returns false if there is none. */
 bool pawli_completions_run_one(struct pawli_completions *queue);
-/* Signals the descriptor and the waiting threads if completions are queued. */
+/* If completion callbacks are queued, makes pawl_client_fd() readable and wakes the threads that
+ * wait in pawl_client_dispatch(). */
 void pawli_completions_signal(struct pawl_client *client);
-/* Ends the current wait of a dispatch, or else the next one. */
+/* Makes a waiting pawl_client_dispatch() return. If none is waiting, the next one does not wait. */
 void pawli_completions_wake(struct pawl_client *client);
 
 #endif

@@ -1,3 +1,4 @@
+/* The threads that deliver lock events and log lines to the application's callbacks. */
 #include "runtime/callback_thread.h"
 
 #include <stdarg.h>
@@ -14,8 +15,9 @@
 #include "platform/platform.h"
 #include "util/list.h"
 
-#define LINES_MAX 1000 /* log lines kept for a slow callback */
-/* Errors have a higher limit, so that an outage still logs each of thousands of lost locks. */
+#define LINES_MAX 1000 /* the most log lines that are queued; further lines are dropped */
+/* The queue limit for error lines. It is higher, so that an outage that loses thousands of locks
+ * still logs each of them. */
 #define ERRORS_MAX (20 * LINES_MAX)
 
 /* ---- The thread ---- */
@@ -44,7 +46,7 @@ static void *thread_main(void *arg)
         pawli_mutex_unlock(&thread->mutex);
         task->run(task);
         if (pawli_forked(thread->generation))
-            return NULL; /* the callback forked, and this ends the child */
+            return NULL; /* a callback forked and this is the child: end its only thread */
         pawli_mutex_lock(&thread->mutex);
         thread->current = NULL;
         pawli_cond_broadcast(&thread->changed);
@@ -71,7 +73,7 @@ int pawli_callback_thread_start(struct pawli_callback_thread *thread)
 void pawli_callback_thread_stop(struct pawli_callback_thread *thread)
 {
     pawli_mutex_lock(&thread->mutex);
-    thread->stopped = true; /* running no longer changes */
+    thread->stopped = true; /* from here on `running` cannot change, and needs no mutex */
     pawli_cond_broadcast(&thread->changed);
     pawli_mutex_unlock(&thread->mutex);
     if (thread->running)
@@ -84,7 +86,7 @@ void pawli_callback_thread_destroy(struct pawli_callback_thread *thread)
     pawli_mutex_destroy(&thread->mutex);
 }
 
-/* Requires the mutex. */
+/* Queues @task and wakes the thread. The caller must hold thread->mutex. */
 static void enqueue(struct pawli_callback_thread *thread, struct pawli_task *task)
 {
     pawli_list_append(&thread->tasks, &task->link);
@@ -93,7 +95,8 @@ static void enqueue(struct pawli_callback_thread *thread, struct pawli_task *tas
 
 /* ---- Lock events ---- */
 
-/* Requires the mutex. */
+/* Queues the delivery of a lock's pending events, unless it is already queued or is disabled. The
+ * caller must hold the callback thread's mutex. */
 static void schedule_delivery(struct pawli_events *events)
 {
     if (events->open && events->pending != 0 && pawli_list_empty(&events->task.link))
@@ -117,7 +120,8 @@ static void deliver_event(struct pawli_task *task)
     schedule_delivery(events);
     pawli_mutex_unlock(&events->thread->mutex);
     if (due)
-        events->cb(events->arg, events->lock, event, result); /* may free events */
+        /* The callback may free the handle, so `events` must not be used afterwards. */
+        events->cb(events->arg, events->lock, event, result);
 }
 
 void pawli_events_add(struct pawli_events *events, enum pawl_event event, int result)
@@ -157,7 +161,8 @@ void pawli_events_close(struct pawli_events *events)
     pawli_list_remove(&events->task.link);
     while (thread->current == &events->task && !pawli_thread_is_current(thread->thread))
         pawli_cond_wait(&thread->changed, &thread->mutex, PAWLI_NEVER);
-    /* Called from its own callback. Another lock may reuse this address before that returns. */
+    /* If the lock is being freed by its own callback, stop treating that callback as running. A new
+     * lock may get the same address, and freeing that lock must not wait for this callback. */
     if (thread->current == &events->task)
         thread->current = NULL;
     pawli_mutex_unlock(&thread->mutex);

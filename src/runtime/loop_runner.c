@@ -1,3 +1,4 @@
+/* The engine thread, and how it shares the event loop with application threads. */
 #include "runtime/loop_runner.h"
 
 #include <stdbool.h>
@@ -7,8 +8,9 @@
 #include "net/loop.h"
 #include "platform/platform.h"
 
-/* The parked engine thread wakes at least this often. Callers therefore need not signal it for
- * later timers, such as the 10 ms confirmation after each handoff. */
+/* While the engine thread leaves the loop to application threads, it still wakes at least this
+ * often. A thread that sets a later timer, such as one for 10 ms, therefore saves the cost of
+ * waking it. */
 #define PARK_SLICE_NS INT64_C(5000000)
 #define TAKEOVER_TIMEOUT_NS INT64_C(1000000)
 
@@ -34,8 +36,9 @@ void pawli_runner_destroy(struct pawli_runner *runner)
     pawli_mutex_destroy(&runner->mutex);
 }
 
-/* True if the engine thread need not poll: either nothing is in flight, or a dispatcher is about to
- * poll again and no other caller depends on that. */
+/* Returns whether the engine thread may leave the sockets unpolled. It may if no reply is expected,
+ * or if a thread in pawl_client_dispatch() is about to poll again and no other thread is waiting
+ * for a reply. */
 static bool can_skip_polling(const struct pawli_runner *runner, int64_t now_ns)
 {
     if (now_ns - runner->last_dispatch_ns < PARK_SLICE_NS && runner->n_blocked == 0)
@@ -52,7 +55,8 @@ static bool can_park(struct pawli_runner *runner, int64_t now_ns)
            pawli_loop_next_timer_ns(runner->loop) > now_ns && can_skip_polling(runner, now_ns);
 }
 
-/* Sleeps without owning the loop. A suspend delays timers by at most PARK_SLICE_NS. */
+/* Puts the engine thread to sleep, leaving the loop free for application threads. It sleeps for at
+ * most PARK_SLICE_NS, which also limits how late a timer fires after a system suspend. */
 static void park(struct pawli_runner *runner, int64_t now_ns, int64_t until_ns)
 {
     if (until_ns > now_ns + PARK_SLICE_NS)
@@ -73,7 +77,9 @@ static void *engine_main(void *arg)
         int64_t now_ns = pawli_boot_ns();
 
         if (runner->owner != PAWLI_RUNNER_FREE) {
-            park(runner, now_ns, PAWLI_NEVER); /* the caller signals if it leaves work behind */
+            /* An application thread runs the loop, and wakes this thread if it leaves work
+             * behind. */
+            park(runner, now_ns, PAWLI_NEVER);
         } else if (can_park(runner, now_ns)) {
             park(runner, now_ns, pawli_loop_next_timer_ns(runner->loop));
         } else {
@@ -116,7 +122,7 @@ void pawli_runner_wake(struct pawli_runner *runner)
     pawli_mutex_unlock(&runner->mutex);
 }
 
-/* Requires the mutex. */
+/* Takes the loop if no thread is running it. The caller must hold runner->mutex. */
 static bool try_own_loop(struct pawli_runner *runner, enum pawli_runner_owner owner)
 {
     if (runner->owner != PAWLI_RUNNER_FREE || runner->stop)
@@ -189,7 +195,8 @@ void pawli_runner_set_blocked(struct pawli_runner *runner, bool blocked)
 {
     pawli_mutex_lock(&runner->mutex);
     runner->n_blocked += blocked ? 1 : -1;
-    /* The engine thread may have parked because it expected this caller to poll. */
+    /* The engine thread may be asleep because it expected this thread to poll. This thread is about
+     * to block, so wake the engine thread to read the outstanding replies. */
     if (blocked && runner->owner == PAWLI_RUNNER_FREE && !runner->stop &&
         !runner->is_idle(runner->arg))
         pawli_cond_signal(&runner->wakeup);
@@ -205,9 +212,9 @@ void pawli_runner_leave(struct pawli_runner *runner)
     if (runner->owner == PAWLI_RUNNER_DISPATCHER)
         runner->last_dispatch_ns = now_ns;
     runner->owner = PAWLI_RUNNER_FREE;
-    /* A thread that posts a task while this one owns the loop does not wake the engine thread. So
-     * check for tasks here, under the mutex: whoever posts later finds the loop unowned and wakes
-     * it. */
+    /* Wake the engine thread if work remains. A thread that posted a task while this thread ran the
+     * loop has not woken it. Checking for tasks under the mutex leaves no gap: a thread that posts
+     * later finds the loop free, and wakes the engine thread itself. */
     if (!runner->parked || next_ns < runner->unpark_ns || pawli_loop_has_tasks(runner->loop) ||
         !can_skip_polling(runner, now_ns))
         pawli_cond_signal(&runner->wakeup);

@@ -1,3 +1,4 @@
+/* Updates and reads the counters and histograms of pawl_client_stats(). */
 #include "runtime/stats.h"
 
 #include <stdint.h>
@@ -22,7 +23,7 @@ int64_t pawl_hist_bound_ms(int bucket)
 
 void pawli_count_loss(struct pawli_stats *stats, int reason)
 {
-    /* In the order of the codes, which count down from PAWL_ELOST_TAKEN. */
+    /* The order must match the PAWL_ELOST_* codes, which count down from PAWL_ELOST_TAKEN. */
     _Atomic uint64_t *const counters[] = { &stats->lost_taken, &stats->lost_expired,
                                            &stats->lost_unreachable, &stats->lost_max_hold,
                                            &stats->lost_revoked };
@@ -62,5 +63,6 @@ void pawli_stats_read(const struct pawli_stats *stats, struct pawl_stats *ret_st
     read_hist(&stats->wait_ms, &all.wait_ms);
     read_hist(&stats->hold_ms, &all.hold_ms);
     memcpy(ret_stats, &all, len);
-    memset((char *)ret_stats + len, 0, all.size - len); /* counters of a newer header */
+    /* Zero any extra members, in case the caller was compiled with a newer header. */
+    memset((char *)ret_stats + len, 0, all.size - len);
 }

@@ -7,7 +7,7 @@
 
 #include <pawl_admin.h>
 
-/* X(name): the plain counters of struct pawl_stats. */
+/* Calls X(name) for each counter of struct pawl_stats, except for the histograms. */
 /* clang-format off */
 #define PAWLI_COUNTER_MAP(X)                                                                      \
     X(acquires) X(reentries) X(waits) X(busy) X(canceled) X(failed) X(releases) X(renewals)       \
@@ -18,7 +18,9 @@
 struct pawli_hist {
     _Atomic uint64_t bucket[PAWL_HIST_BUCKETS];
     _Atomic uint64_t count;
-    _Atomic uint64_t sum_us; /* nanoseconds would wrap in days with 100,000 locks held */
+    /* In microseconds, because with 100,000 locks held a sum in nanoseconds would overflow within
+     * days. */
+    _Atomic uint64_t sum_us;
 };
 
 struct pawli_stats {
@@ -32,7 +34,8 @@ struct pawli_stats {
 /* Increments the counter for the PAWL_ELOST_* code @reason. */
 void pawli_count_loss(struct pawli_stats *stats, int reason);
 void pawli_hist_add(struct pawli_hist *hist, int64_t duration_ns);
-/* Fills @ret_stats->size bytes. Members unknown to this version are set to 0. */
+/* Copies the statistics into the first @ret_stats->size bytes of @ret_stats. If the caller was
+ * compiled with a newer header, the members that this version does not know are set to 0. */
 void pawli_stats_read(const struct pawli_stats *stats, struct pawl_stats *ret_stats);
 
 #endif
