@@ -1,5 +1,6 @@
-/* What the blocking backend functions (list, diagnose, init) work with. They run on the caller's
- * thread and may touch the store only from inside a job. */
+/* Support for a backend's administrative functions: list, diagnose and init. These block on the
+ * application's thread, but only the event loop may use the store. They therefore wrap each access
+ * to the store in a job, which runs on the loop. */
 #ifndef PAWLI_BACKEND_ADMIN_H
 #define PAWLI_BACKEND_ADMIN_H
 
@@ -17,28 +18,32 @@ struct pawli_store;
  * because the caller waits without a timeout. The requests' own timeouts bound the wait. */
 struct pawli_job {
     void (*start)(struct pawli_job *job, struct pawli_store *store);
-    /* Set by run. Call it exactly once, possibly from start. The job may be gone afterwards. */
+    /* Reports the job's result and wakes the waiting thread. pawli_admin.run sets this member. Call
+     * it exactly once, possibly from inside start. The job may be freed as soon as it is called. */
     void (*finish)(struct pawli_job *job, int result, const char *detail);
     void *finish_arg;
 };
 
 struct pawli_admin {
-    struct pawl_client *client; /* Only for run. */
-    struct pawli_store *store;  /* Jobs get this store. NULL: the client's own. */
+    struct pawl_client *client; /* Private to `run`. Backends must not use it. */
+    struct pawli_store *store;  /* The store that jobs receive. NULL selects the client's store. */
     const struct pawl_client_options *options;
-    /* Runs a job and returns its result. After an error, `detail` explains it. */
+    /* Runs a job on the event loop, waits for it and returns its result. After an error, `detail`
+     * explains it. */
     int (*run)(struct pawli_admin *admin, struct pawli_job *job);
     char detail[256]; /* Becomes pawl_error_detail() if the backend function fails. */
 };
 
-/* The backend only finds names. pawl_list() inspects them, and drops duplicates and non-locks. */
+/* A search for lock names, for pawl_list(). The backend only reports candidate names. pawl_list()
+ * inspects them, and drops duplicates and keys that are not locks. */
 struct pawli_scan {
-    const char *pattern;  /* A glob, without the prefix. */
-    unsigned flags;       /* PAWL_LIST_* */
-    size_t max_keys;      /* SIZE_MAX for no limit. */
+    const char *pattern;  /* A glob for the lock names, without the client's prefix. */
+    unsigned flags;       /* The PAWL_LIST_* flags that were passed to pawl_list(). */
+    size_t max_keys;      /* Stop after scanning about this many keys; SIZE_MAX for no limit. */
     bool truncated;       /* Set by the backend if it stops at max_keys. */
     bool may_miss_shards; /* Set by the backend if it cannot scan each shard behind a proxy. */
-    /* Takes a matching name without the prefix. Blocking. An error must end the scan. */
+    /* The backend calls this for each matching name, without the client's prefix. It may block. If
+     * it returns an error, the backend must end the scan. */
     int (*add)(struct pawli_scan *scan, const char *name, size_t len);
 };
 
@@ -48,8 +53,9 @@ struct pawli_scan {
 /* Collects the findings of pawl_diagnose(). */
 struct pawli_report {
     struct pawl_report result;
-    unsigned flags;     /* PAWL_DIAGNOSE_* */
-    char server[280];   /* Copied into each finding. The backend sets it. */
+    unsigned flags; /* The PAWL_DIAGNOSE_* flags that were passed to pawl_diagnose(). */
+    /* The server being checked. Set by the backend, and copied into findings. */
+    char server[280];
     bool has_login;     /* The client has a password or a certificate. */
     bool out_of_memory; /* A finding was dropped, so pawl_diagnose() fails. */
 };
@@ -71,22 +77,26 @@ void pawli_report_no_login(struct pawli_report *report);
 /* Returns an exclusive pawl lock without holders, or NULL if out of memory. */
 struct pawl_lock_info *pawli_lock_info_new(const char *name, size_t name_len);
 
-/* The last word of the holder info of a hold with PAWL_NO_RENEW. */
+/* Appended to the description of a holder's process if the lock has PAWL_NO_RENEW, so that
+ * inspection does not report its renewals as overdue. */
 #define PAWLI_FIXED_LEASE "fixed"
 
 enum pawli_role { PAWLI_HOLDER, PAWLI_WAITER };
 
-/* Appends an entry with the lock's mode and counts it in the total. `process` is the holder
- * info of a client, or "". Both strings are untrusted, and are copied in printable form. The
- * caller keeps to PAWL_INFO_LIST_MAX. Returns NULL if out of memory. */
+/* Adds a holder or a waiter to @info, with the lock's mode, and counts it in n_holders or
+ * n_waiters. @process describes its process as "HOST PID START BOOT", or is "". Both strings are
+ * untrusted, and are copied in printable form. The caller must not add more than PAWL_INFO_LIST_MAX
+ * entries of one role. Returns the new entry, or NULL if out of memory. */
 struct pawl_owner_info *pawli_lock_info_add(struct pawl_lock_info *info, enum pawli_role role,
                                             const char *owner, size_t owner_len,
                                             const char *process);
 
-/* Returns the detail of PAWL_EBUSY if pawl did not write the key that is in the way. */
+/* Returns the error detail for an acquire that is busy because of a key that pawl did not write.
+ * @expires says whether that key has an expiry. */
 const char *pawli_foreign_detail(bool expires);
 
-/* Writes the detail of PAWL_EMODE. A limit is used only with PAWL_MODE_SEMAPHORE. */
+/* Writes the error detail for PAWL_EMODE, which names the requested mode and the mode in which the
+ * lock is held. Each limit is used only if its mode is PAWL_MODE_SEMAPHORE. */
 void pawli_mode_conflict(enum pawl_mode mode, int limit, enum pawl_mode held_mode, int held_limit,
                          char *detail, size_t detail_len);
 

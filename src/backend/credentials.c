@@ -1,3 +1,4 @@
+/* Reads the password for a store, and fetches it again when it may have been rotated. */
 #include "backend/credentials.h"
 
 #include <stdbool.h>
@@ -55,7 +56,8 @@ static bool differs(const char *a, const char *b)
     return a == NULL || b == NULL ? a != b : strcmp(a, b) != 0;
 }
 
-/* Takes over @value, unless it is empty. */
+/* Makes @value the current credentials and takes ownership of its strings. If @value has no
+ * password, the previous credentials stay. */
 static void adopt_credentials(struct pawli_credentials *credentials, struct pawl_credentials *value)
 {
     const char *username = value->username != NULL ? value->username : credentials->opts->username;
@@ -77,7 +79,7 @@ static void adopt_credentials(struct pawli_credentials *credentials, struct pawl
 
 static int load_file(const char *file, struct pawl_credentials *value)
 {
-    const size_t size = FILE_PASSWORD_MAX + 2; /* so that a longer line is noticed */
+    const size_t size = FILE_PASSWORD_MAX + 2; /* room for the NUL, and to detect a longer line */
     char *line = calloc(1, size);
     char text[PAWLI_ERROR_TEXT_LEN];
     size_t len;
@@ -105,7 +107,8 @@ static int load_file(const char *file, struct pawl_credentials *value)
 
 static int load_env(const char *name, struct pawl_credentials *value)
 {
-    /* Anything else may be the password itself, passed by mistake. */
+    /* Show the name in the error message only if it looks like a variable name. Other text may be
+     * the password itself, passed by mistake. */
     bool is_name = name[strspn(name, "ABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_")] == '\0';
     int rc = pawli_getenv(name, &value->password);
     size_t len = value->password == NULL ? 0 : strcspn(value->password, "\r\n");
@@ -177,8 +180,9 @@ static void *fetch_main(void *arg)
     return NULL;
 }
 
-/* A token provider may return the same token until shortly before it expires. Halving the time that
- * is left finds the new one without many calls. */
+/* Returns the delay until the password is fetched again. For a token that expires, it is half of
+ * the remaining validity. A provider may return the same token until shortly before its expiry, and
+ * halving finds the new token in time without many calls. */
 static int64_t next_fetch_delay_ns(struct pawli_credentials *credentials, bool succeeded)
 {
     int64_t expires_ns = credentials->current.expires_ns;
@@ -206,7 +210,8 @@ static void on_fetch_done(struct pawli_task *task)
         pawli_thread_join(credentials->thread);
     credentials->fetching = false;
     credentials->fetched_ns = pawli_boot_ns();
-    /* The server may have learned the password meanwhile. */
+    /* After a rejection, make connections authenticate again even if the password is unchanged.
+     * During a rotation, the server may get the new password later than the client. */
     credentials->version += credentials->rejected;
     credentials->rejected = false;
     adopt_credentials(credentials, &credentials->next);

@@ -1,6 +1,6 @@
-/* The user name and password for a store, from a literal, the environment, a file or the
- * application's callback. The last two are read again on a helper thread, so that a slow source
- * never delays the loop. */
+/* The user name and password for a store. The password comes from a string, an environment
+ * variable, a file or the application's callback. A file or callback is polled for a new password
+ * on a helper thread, so that a slow poll does not delay the event loop. */
 #ifndef PAWLI_BACKEND_CREDENTIALS_H
 #define PAWLI_BACKEND_CREDENTIALS_H
 
@@ -18,17 +18,19 @@
 #define PAWLI_NO_CREDENTIALS_YET "the credentials callback has not supplied a password yet"
 
 struct pawl_credentials {
-    char *username; /* NULL: that of the options */
-    char *password; /* NULL if the source has failed */
+    char *username; /* NULL: use the user name from the client options */
+    char *password; /* NULL if the file or the callback has supplied no password */
     int64_t expires_ns;
 };
 
 struct pawli_credentials {
     const char *username; /* NULL: the default user */
-    const char *password; /* NULL: do not authenticate, unless the callback has yet to supply it */
-    unsigned version;     /* changes when open connections should authenticate again */
+    /* NULL means that no authentication is needed, or, with a credentials callback, that the
+     * callback has not supplied a password yet. */
+    const char *password;
+    unsigned version; /* changes when open connections should authenticate again */
 
-    /* Set before pawli_credentials_start(). */
+    /* The caller sets the next four members before pawli_credentials_start(). */
     struct pawli_loop *loop;
     void (*ready)(void *arg);
     void (*log)(void *arg, enum pawl_log_level level, const char *line);
@@ -43,7 +45,8 @@ struct pawli_credentials {
     bool fetching;
     int64_t fetched_ns;
     struct pawli_thread thread;
-    struct pawl_credentials next; /* belongs to the thread */
+    /* The result of a fetch; only the helper thread uses it meanwhile. */
+    struct pawl_credentials next;
     struct pawli_task fetch_done;
 };
 
@@ -52,8 +55,9 @@ struct pawli_credentials {
  * PAWL_ESYSTEM or PAWL_ENOMEM. The error detail names the source, never its content. */
 int pawli_credentials_init(struct pawli_credentials *credentials,
                            const struct pawl_client_options *opts);
-/* Keeps the password up to date from now on. Calls ready once: at once without a callback, and
- * otherwise when its first call has returned or has taken connect_timeout_ms. */
+/* Starts keeping the password up to date, and calls `ready` once when connecting may begin. Without
+ * a credentials callback, that is immediately. With one, it is when the callback first returns, or
+ * after connect_timeout_ms if it takes longer. */
 void pawli_credentials_start(struct pawli_credentials *credentials);
 /* Waits for a running callback, then wipes and frees the password. Also accepts a zeroed struct. */
 void pawli_credentials_destroy(struct pawli_credentials *credentials);
@@ -61,7 +65,8 @@ void pawli_credentials_destroy(struct pawli_credentials *credentials);
 /* Call before each login. Reads the password file again. The previous password is kept if the file
  * is unreadable, for example after a daemon has dropped its privileges. */
 void pawli_credentials_refresh(struct pawli_credentials *credentials);
-/* A server has refused the password. The source is read again soon. */
+/* Reports that a server has rejected the password, so that the password file or callback is
+ * consulted again soon. */
 void pawli_credentials_rejected(struct pawli_credentials *credentials);
 
 static inline bool pawli_credentials_missing(const struct pawli_credentials *credentials)

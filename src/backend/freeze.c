@@ -1,3 +1,4 @@
+/* Detects freezes of a virtual machine by comparing the wall clock with the boot clock. */
 #include "backend/freeze.h"
 
 #include <stdint.h>
@@ -60,7 +61,8 @@ int64_t pawli_freeze_grown_ns(int64_t estimate_ns, int64_t previous_ns, int64_t 
     return grown_ns > threshold_ns ? grown_ns : 0;
 }
 
-/* A request that predates the history uses the oldest sample. */
+/* Finds the last clock offset that was recorded by @sent_ns. If the history does not go back that
+ * far, returns its oldest offset. */
 int64_t pawli_freeze_offset_at_ns(const struct pawli_freeze *freeze, int64_t sent_ns)
 {
     unsigned i = freeze->n;

@@ -8,27 +8,29 @@
 
 #include "platform/platform.h"
 
-/* History of changes in the offset. A zero-initialized history is empty. */
+/* The recent values of the offset between the wall clock and the boot clock, with the time of each
+ * change. A zeroed struct is an empty history. */
 #define PAWLI_FREEZE_HISTORY 16
 struct pawli_freeze {
-    int64_t at_ns[PAWLI_FREEZE_HISTORY]; /* oldest first */
+    int64_t at_ns[PAWLI_FREEZE_HISTORY]; /* when each offset was measured, oldest first */
     int64_t offset_ns[PAWLI_FREEZE_HISTORY];
     unsigned n;
 };
 
-/* Records the current offset. Call it before sending a request. */
+/* Records the current offset between the wall clock and the boot clock. Call it before sending a
+ * request, so that a freeze of the machine after the request can be detected. */
 void pawli_freeze_sample(struct pawli_freeze *freeze);
 
-/* Returns the growth of the offset since it was @previous_ns, or 0 if that is within @threshold_ns.
- * @estimate_ns is a quick reading of the current offset. It is measured again accurately before a
- * freeze is reported. */
+/* Returns how long the machine was frozen: how much the offset REALTIME - BOOTTIME has grown since
+ * it was @previous_ns. Returns 0 if the growth is within @threshold_ns. @estimate_ns is a quick
+ * reading of the current offset, which is measured again accurately before a freeze is reported. */
 int64_t pawli_freeze_grown_ns(int64_t estimate_ns, int64_t previous_ns, int64_t threshold_ns);
 
-/* Returns the offset that was in effect at @sent_ns. */
+/* Returns the offset REALTIME - BOOTTIME that was in effect at @sent_ns. */
 int64_t pawli_freeze_offset_at_ns(const struct pawli_freeze *freeze, int64_t sent_ns);
 
-/* Returns the time spent frozen since @sent_ns, or 0 if it is within
- * pawli_freeze_threshold_ns(@lease_ms). */
+/* Returns how long the machine was frozen since @sent_ns, or 0 if that is too short to matter for a
+ * lease of @lease_ms (see pawli_freeze_threshold_ns()). */
 int64_t pawli_freeze_since_ns(const struct pawli_freeze *freeze, int64_t sent_ns, int64_t lease_ms);
 
 #endif

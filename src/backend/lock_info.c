@@ -12,7 +12,8 @@
 #include "platform/libc.h"
 #include "util/printable.h"
 
-/* A handoff starts with a short provisional lease, which looks like a missed renewal. */
+/* When a release passes a lock to a waiter, the new holder may start with a short provisional
+ * lease. For this long after a grant, such a low TTL is not reported as a missed renewal. */
 #define HANDOFF_MS 2000
 #define HANDOFF_TOLERANCE_MS 50
 
@@ -78,7 +79,8 @@ void pawl_lock_info_free(struct pawl_lock_info *info)
     free(info);
 }
 
-/* A renewal is due after a third of the lease. Another tenth allows for delays. */
+/* Returns whether the holder has missed a renewal. One is due after a third of the lease, and
+ * another tenth of the lease is allowed for delays. */
 static bool is_renewal_overdue(const struct pawl_owner_info *holder)
 {
     int64_t idle_ms = holder->lease_ms - holder->remaining_ms;

@@ -26,7 +26,8 @@
 #define ZOOKEEPER_BACKEND NULL
 #endif
 
-/* Redis accepts any text as a connection string, so other stores that have one come before it. */
+/* All backends, in the order in which they are tried on an address. Redis accepts any text as a
+ * connection string, so other stores with connection strings must come before it. */
 static const struct store {
     const struct pawli_scheme *schemes;
     const struct pawli_backend *backend; /* NULL if this build lacks it */
@@ -61,7 +62,9 @@ static const struct pawli_scheme *find_similar_scheme(const char *text)
     return found != NULL && found->same_as != NULL ? found->same_as : found;
 }
 
-/* Also true for "etcd:/host", "file:locks" and a path, which no connection string begins with. */
+/* Returns whether @text was probably meant as a URL rather than a connection string. That includes
+ * mistakes such as "etcd:/host", "file:locks" or a bare path, which should get an error about the
+ * scheme. */
 static bool is_meant_as_url(const char *text)
 {
     const char *rest = text + strspn(text, PAWLI_UNRESERVED "+" PAWLI_SPACES);

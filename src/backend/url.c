@@ -1,5 +1,6 @@
-/* See url.h and scheme.h. The parser splits one private copy of the text in place. It is strict
- * because a misplaced password must never be taken for a host or a path, which appear in logs. */
+/* The parser for store addresses. It splits one private copy of the text in place. It is strict
+ * because a misplaced password must never be mistaken for a host or a path, which appear in
+ * logs. */
 #include "backend/url.h"
 
 #include <ctype.h>
@@ -121,8 +122,9 @@ int pawli_url_take_int(struct pawli_url *url, const char *name, int64_t max, int
                       : 0;
 }
 
-/* Another client's timeout may be negative or have a fraction. It is adjusted to pawl's range, and
- * 0 means the default. Returns -1 if the value is not such a number. */
+/* Parses a timeout in another client library's syntax: a number without a unit, which may be
+ * negative or have a fraction. Returns milliseconds, clamped to pawl's range. Returns 0, which
+ * selects the default, for zero or a negative number, and -1 if the value is not such a number. */
 static int64_t parse_foreign_timeout_ms(const struct pawli_url_param *param)
 {
     const char *at = param->value + (param->value[0] == '-');
@@ -171,7 +173,9 @@ int pawli_url_check_unused(struct pawli_url *url)
 
         if (param->taken)
             continue;
-        /* It may be the rest of a password that contains the separator, or a key in Base64. */
+        /* Do not quote an unknown name that may be a secret. After a password, it may be the rest
+         * of a password that contains the separator. Without a value, it may be a Base64 key that
+         * ends in '='. */
         if (i > 0 && strcasestr(param[-1].name, "password") != NULL)
             return pawli_url_error(
                 "unknown parameter after \"%s\"; if it belongs to the password, use %s",
@@ -186,7 +190,8 @@ int pawli_url_check_unused(struct pawli_url *url)
 
 /* ---- Secrets ---- */
 
-/* Also matches other clients' "Pwd" and "auth", but not password_file or password_env. */
+/* Returns whether a parameter's value may be a password. It matches other libraries' names such as
+ * "Pwd" and "auth", but not password_file or password_env, which only say where the password is. */
 bool pawli_url_may_hold_password(const char *name)
 {
     return strcasestr(name, "password_") == NULL &&
@@ -207,7 +212,7 @@ void pawli_url_remove_passwords(const struct pawli_url *url, char *buf, size_t s
     for (size_t i = 0; i < url->text_len && len + 1 < size; i++)
         if (url->without_secrets[i] != '\0')
             buf[len++] = url->without_secrets[i];
-    /* If the last parameter was removed, so is the separator before it. */
+    /* If the removed password was the last parameter, also remove the separator before it. */
     while (ends_with_secret && len > 0 && buf[len - 1] == ' ')
         len--;
     if (ends_with_secret && len > 0 && (buf[len - 1] == url->separator || buf[len - 1] == '?'))
@@ -235,8 +240,8 @@ const char *pawli_endpoint_parse(char *host, uint16_t default_port, struct pawli
     }
     if (!valid)
         return "the host must be a host name or an IP address";
-    if (pawli_text_consists_of(host,
-                               PAWLI_DIGITS)) /* getaddrinfo() would take it for an IPv4 address */
+    /* Reject a bare number such as "6379", which getaddrinfo() would read as an IPv4 address. */
+    if (pawli_text_consists_of(host, PAWLI_DIGITS))
         return "a port needs a host before it";
     if (port_text != NULL && port < 1)
         return "the port must be from 1 to 65535";
@@ -281,7 +286,8 @@ static int check_characters(const struct pawli_url *url, const char *text)
         return pawli_url_error("write a space as %%20 and '#' as %%23");
     if (strstr(text, "://") != NULL)
         return pawli_url_error("list all hosts in one URL, as in %s://a,b", url->scheme->name);
-    /* In "host,password=a@b", the end of the password would parse as the host. */
+    /* Reject connection string syntax inside a URL. In "host,password=a@b", the end of the password
+     * would be parsed as the host, and appear in logs. */
     if (strcasestr(text, ",password=") != NULL || strcasestr(text, ";password=") != NULL)
         return pawli_url_error("%suse %s",
                                dialect_of(url)->parse_connection_string != NULL
@@ -301,7 +307,8 @@ void pawli_url_parse_login(struct pawli_url *url, char *login)
     char *password = pawli_text_split(login, ':');
     bool has_user = login[0] != '\0';
 
-    /* From the ':' on. Without a user, the '@' is removed too. */
+    /* Mark ":password" for removal when the URL is redacted. If there is no user name, include the
+     * '@' that follows. */
     if (password != NULL)
         pawli_url_mark_secret(url, password - 1, 1 + strlen(password) + !has_user);
     url->username = has_user ? pawli_text_percent_decode(login) : NULL;
@@ -324,7 +331,8 @@ static int parse_query(struct pawli_url *url, char *query)
     return rc;
 }
 
-/* The general grammar. @rest is "[user[:password]@]hosts[/path][?query]". */
+/* Parses a URL with the standard syntax. @rest is the text after "://", of the form
+ * "[user[:password]@]hosts[/path][?query]". */
 static int parse_url(struct pawli_url *url, const struct pawli_scheme *scheme, char *rest)
 {
     int rc = check_characters(url, rest);
@@ -350,7 +358,8 @@ static bool supports_tls(const struct pawli_url *url)
     return url->scheme->tls_name != NULL || dialect_of(url)->negotiates_tls;
 }
 
-/* Applies the parameters that are part of every address. */
+/* Finishes parsing: applies the parameters username, password and tls, which every store accepts,
+ * and then runs the backend's own checks. */
 static int complete_address(struct pawli_url *url)
 {
     const char *username = pawli_url_take(url, "username");
@@ -446,7 +455,8 @@ bool pawli_url_is_local(const struct pawli_url *url)
 
 /* ---- Client options ---- */
 
-/* Uses the parameter unless the option is already set. Returns whether the URL has it. */
+/* Sets *option from the URL parameter @name, unless the application has already set that option.
+ * Returns whether the URL has the parameter. */
 static bool take_default(struct pawli_url *url, const char *name, const char **option)
 {
     const char *value = pawli_url_take(url, name);
@@ -456,7 +466,8 @@ static bool take_default(struct pawli_url *url, const char *name, const char **o
     return value != NULL;
 }
 
-/* The same for a duration. `zero` is the option's value if the URL has 0. */
+/* Sets the duration *option_ms from the URL parameter @name, unless the application has already set
+ * that option. A 0 in the URL is stored as @zero, because 0 in an option selects the default. */
 static int take_default_ms(struct pawli_url *url, const char *name, int64_t zero,
                            int64_t *option_ms)
 {
@@ -489,13 +500,15 @@ static int apply_credentials(struct pawli_url *url, struct pawl_client_options *
     }
     if (opts->username == NULL || has_password(opts) || dialect_of(url)->password_is_optional)
         return 0;
-    /* Without this check the client would silently connect as the default user. */
+    /* Reject a user name without a password. The client would skip authentication, and silently
+     * connect as the default user. */
     return pawli_fail(user_from_url ? PAWL_EURL : PAWL_EINVAL,
                       "a user name needs a password: write 'user:password@', ':password@' for a "
                       "password alone, or 'user:@' for an empty one");
 }
 
-/* The TLS policy of all stores: a certificate setting requires TLS, and is never ignored. */
+/* Merges the URL's TLS parameters into @opts. A certificate setting on an address without TLS is an
+ * error. Ignoring it would leave the connection in clear text when the user expects encryption. */
 static int apply_tls(struct pawli_url *url, struct pawl_client_options *opts)
 {
     bool has_option = opts->ca_file != NULL || opts->cert_file != NULL || opts->key_file != NULL ||
@@ -523,7 +536,8 @@ static int apply_tls(struct pawli_url *url, struct pawl_client_options *opts)
     return 0;
 }
 
-/* The longest one applies, because the other client has several. */
+/* Sets url->reply_timeout_ms. Several parameters of other libraries map to it, such as syncTimeout
+ * and asyncTimeout, so the longest value applies. */
 static int take_reply_timeout(struct pawli_url *url)
 {
     for (size_t i = 0; i < url->n_params; i++) {
@@ -540,7 +554,9 @@ static int take_reply_timeout(struct pawli_url *url)
     return 0;
 }
 
-/* The other clients accept names that pawl's own option does not. */
+/* Sets the client's name from the URL, unless the options have one. A connection string written for
+ * another library may have a name that pawl would reject, so the name is truncated and its invalid
+ * characters become '_'. */
 static void take_name(struct pawli_url *url, struct pawl_client_options *opts)
 {
     char *name = (char *)pawli_url_take(url, "name");
@@ -559,7 +575,9 @@ int pawli_url_apply_options(struct pawli_url *url, struct pawl_client_options *o
     const char *prefix = pawli_url_take(url, "prefix");
 
     if (prefix != NULL) {
-        /* Preferring either one would let clients that should exclude each other run together. */
+        /* Reject two different prefixes in the URL and the options. If one silently won, clients
+         * that should exclude each other could use different lock names and run at the same
+         * time. */
         if (opts->prefix != NULL && opts->prefix[0] != '\0' && strcmp(opts->prefix, prefix) != 0)
             return pawli_url_error("the prefix parameter differs from the prefix option");
         opts->prefix = prefix;
@@ -584,7 +602,8 @@ void pawli_url_format_login(const struct pawli_url *url, char *buf, size_t size)
                                   PAWLI_UNRESERVED);
         pawli_text_append(buf, size, ":%s@", url->password[0] == '\0' ? "" : "***");
     } else if (url->username != NULL) {
-        /* Where a user needs a password, the word in "word@host" may be meant as the password. */
+        /* Mask a user name that has no password, unless the store allows that. The word in
+         * "word@host" may have been meant as the password. */
         pawli_text_append_encoded(buf, size,
                                   dialect_of(url)->password_is_optional ? url->username : "***",
                                   PAWLI_UNRESERVED "*");

@@ -1,8 +1,9 @@
 /* Parses store URLs and connection strings (docs/urls.md) for all backends. Each backend declares
- * its own schemes and the dialects of other clients: see scheme.h.
+ * its own schemes, and the syntax that it accepts from other client libraries: see scheme.h.
  *
- * Each layer takes the parameters it knows, and pawli_url_check_unused() rejects the rest. A
- * function that returns PAWL_EURL explains it in the error detail, which never quotes a value. */
+ * Each layer reads the parameters that it knows with pawli_url_take(), and pawli_url_check_unused()
+ * rejects the rest. A function that returns PAWL_EURL explains it in the error detail. The detail
+ * never quotes a value, which could be a password. */
 #ifndef PAWLI_BACKEND_URL_H
 #define PAWLI_BACKEND_URL_H
 
@@ -20,22 +21,25 @@
 #define PAWLI_URL_PARAMS_MAX 48
 
 struct pawli_url_param {
-    const char *name; /* aliases are replaced by pawl's name */
+    const char *name; /* pawl's name for the parameter, even if the user wrote an alias */
     const char *given_name;
-    const char *value; /* NULL: an empty alias, which counts as absent */
-    int unit_ms;       /* of a duration without a suffix; 0: the suffix is required */
+    /* NULL if a connection string gave an alias an empty value; counts as absent. */
+    const char *value;
+    int unit_ms; /* unit of a duration without a suffix; 0: a suffix is required */
     bool taken;
-    char *copy; /* owns a value from the environment */
+    char *copy; /* the allocation behind `value`, if that came from an environment variable */
 };
 
-/* Strings are percent-decoded and valid until pawli_url_destroy(). */
+/* A parsed store address. Its strings are percent-decoded, and valid until pawli_url_destroy(). */
 struct pawli_url {
-    const struct pawli_scheme *scheme; /* the same one for all spellings, and with TLS */
-    bool tls;                          /* is used, or at least tried if the store negotiates it */
+    /* The main scheme, even if the URL has an alias or the TLS name. */
+    const struct pawli_scheme *scheme;
+    /* TLS is used. With a store that negotiates TLS, it is at least tried. */
+    bool tls;
     /* The scheme or one of pawl's own settings asks for TLS. Then clear text is never used, and the
      * server's certificate and name are verified unless PAWL_TLS_INSECURE is set. */
     bool requires_tls;
-    bool discovery_tls;   /* TLS is turned on for the servers that name the primary */
+    bool discovery_tls;   /* TLS is used for the servers that report the primary (sentinels) */
     const char *username; /* NULL if absent */
     const char *password; /* NULL if absent */
     struct pawli_endpoint endpoints[PAWLI_URL_ENDPOINTS_MAX];
@@ -43,18 +47,22 @@ struct pawli_url {
     const char *path;   /* without the leading '/', or "". */
     struct pawli_url_param params[PAWLI_URL_PARAMS_MAX];
     size_t n_params;
-    char separator;           /* of the parameters: '&' only in a URL */
-    const char *form;         /* the syntax that the text should have, for error messages */
-    int64_t reply_timeout_ms; /* set by pawli_url_apply_options(); 0 if there is none */
-    char *storage; /* a copy of the text, in which each part starts at its original offset */
-    char *without_secrets; /* another copy, in which the passwords are overwritten with zeros */
+    /* The character between parameters; '&' means that the text is a URL. */
+    char separator;
+    const char *form; /* the syntax that the text should have, for error messages */
+    /* The reply_timeout parameter, after pawli_url_apply_options(); or 0. */
+    int64_t reply_timeout_ms;
+    /* A copy of the address that the parser splits in place. Each piece stays at its original
+     * offset, so that a password can be located in without_secrets. */
+    char *storage;
+    char *without_secrets; /* a copy of the address in which passwords are replaced by NULs */
     size_t text_len;
 };
 
-/* Returns 0, PAWL_EURL or PAWL_ENOMEM. Call pawli_url_destroy() in every case. It is defined in
- * registry.c, which knows the schemes. */
+/* Parses a URL or a connection string. Returns 0, PAWL_EURL or PAWL_ENOMEM. Call
+ * pawli_url_destroy() even after an error. It is defined in registry.c, which knows the schemes. */
 int pawli_url_parse(struct pawli_url *url, const char *text);
-/* Wipes and frees the strings. */
+/* Frees the URL's strings, and wipes its text, which may contain a password. */
 void pawli_url_destroy(struct pawli_url *url);
 
 /* Parses "host[:port]" or "[IPv6][:port]" and modifies the text. Returns NULL, or the rule that the
@@ -67,7 +75,8 @@ const char *pawli_endpoint_parse(char *host, uint16_t default_port,
 
 /* Marks a parameter as known and returns its value, or NULL if it is absent. */
 const char *pawli_url_take(struct pawli_url *url, const char *name);
-/* These leave the value unchanged if the parameter is absent. They return 0 or PAWL_EURL. */
+/* These three mark a parameter as known and parse its value. They leave the output unchanged if the
+ * parameter is absent, and return 0 or PAWL_EURL. */
 int pawli_url_take_bool(struct pawli_url *url, const char *name, bool *value);
 int pawli_url_take_int(struct pawli_url *url, const char *name, int64_t max, int64_t *value);
 int pawli_url_take_duration(struct pawli_url *url, const char *name, int64_t *value_ms);
@@ -81,7 +90,8 @@ bool pawli_endpoint_is_local(const struct pawli_endpoint *endpoint);
 /* True if every endpoint is local. */
 bool pawli_url_is_local(const struct pawli_url *url);
 
-/* Returns PAWL_EURL if a parameter has not been taken. */
+/* Returns PAWL_EURL if the URL has an unknown parameter: one that no code has read with
+ * pawli_url_take(). */
 int pawli_url_check_unused(struct pawli_url *url);
 
 /* Writes the address without the password, truncated to fit. Of the parameters, only those that

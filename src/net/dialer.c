@@ -1,3 +1,4 @@
+/* Connects to one host without blocking: DNS lookup, TCP connection and TLS handshake. */
 #include "net/dialer.h"
 
 #include <stdbool.h>
@@ -56,8 +57,10 @@ int pawli_dialer_error_rank(int code)
 
 static void record_error(struct pawli_dialer *dialer, int code, const char *reason)
 {
-    /* An address that has worked is not wrong. A certificate may be in rotation, or only a standby
-     * may be misconfigured while the primary restarts. Waiters must outlast that. */
+    /* PAWL_EADDRESS means a wrong configuration, and ends all waits at once. If the client has
+     * connected before, report a temporary error instead, so that waiters keep retrying. A
+     * certificate may be in rotation, or only a standby may be misconfigured while the primary
+     * restarts. */
     if (code == PAWL_EADDRESS && *dialer->has_connected)
         code = PAWL_ECONNECT;
     if (pawli_dialer_error_rank(code) < pawli_dialer_error_rank(dialer->error))
@@ -71,7 +74,8 @@ int64_t pawli_dialer_reply_timeout_ms(const struct pawli_dialer *dialer)
     return MAX(dialer->opts->connect_timeout_ms, dialer->opts->command_timeout_ms);
 }
 
-/* Gives the next step one of @shares equal parts of the remaining time. */
+/* Enters @state, and sets its timeout to 1/@shares of the attempt's remaining time. The rest is
+ * kept for other addresses. A server that is known to be slow gets a full reply timeout instead. */
 static void begin_step(struct pawli_dialer *dialer, enum pawli_dial_state state, int shares)
 {
     int64_t now_ns = pawli_boot_ns();
@@ -123,7 +127,8 @@ static int watch_stream(struct pawli_dialer *dialer, unsigned what)
     return rc;
 }
 
-/* Gives the owner until the end of the step for its own handshake. */
+/* Hands the connection to the backend for its protocol handshake, which gets 1/@shares of the
+ * attempt's remaining time. */
 static void pass_to_owner(struct pawli_dialer *dialer, int shares)
 {
     begin_step(dialer, PAWLI_DIAL_IDLE, shares);
@@ -148,7 +153,8 @@ static int connect_address(struct pawli_dialer *dialer, const struct pawli_addre
     if (rc == 0)
         rc = watch_stream(dialer, PAWLI_OUT);
     if (rc < 0) {
-        /* A local failure, such as missing IPv6 support, must not hide a server's error. */
+        /* Keep the error of an earlier address. A local failure, such as missing IPv6 support,
+         * tells the user less than an error from a server. */
         if (dialer->error == 0)
             record_error(dialer, rc, dialer->stream->reason);
         pawli_loop_unwatch(&dialer->watch);
@@ -207,7 +213,9 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
         begin_step(dialer, PAWLI_DIAL_TLS, shares);
         rc = start_tls(dialer);
     } else if (rc == 0 && dialer->state == PAWLI_DIAL_TLS && dialer->is_slow) {
-        begin_step(dialer, PAWLI_DIAL_TLS, shares); /* TLS 1.2 needs a second reply */
+        /* Restart the timeout for a slow server, because a TLS 1.2 handshake needs a second
+         * reply. */
+        begin_step(dialer, PAWLI_DIAL_TLS, shares);
     }
     if (rc == 0)
         rc = watch_stream(dialer, dialer->stream->want);
@@ -234,7 +242,7 @@ static void on_resolved(void *arg)
     const char *reason;
 
     if (dialer->state != PAWLI_DIAL_RESOLVING)
-        return; /* The next attempt uses this late result. */
+        return; /* The attempt has stopped waiting for DNS. The next one uses this result. */
     dialer->lookup_used = true;
     /* During a DNS outage the last known addresses are used. But if DNS says that the name no
      * longer exists, they may already belong to another server, so forget them. */
@@ -325,7 +333,9 @@ void pawli_dialer_accept(struct pawli_dialer *dialer)
         dialer->last_good = dialer->lookup;
         dialer->lookup = NULL;
     }
-    free_lookup(&dialer->lookup); /* Its result would be stale by the next attempt. */
+    /* Drop a failed or unfinished DNS lookup, whose result would be outdated by the next
+     * reconnect. */
+    free_lookup(&dialer->lookup);
 }
 
 void pawli_dialer_abandon(struct pawli_dialer *dialer)

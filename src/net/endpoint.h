@@ -11,7 +11,9 @@
 struct pawli_endpoint {
     char host[256]; /* host name, IP address without brackets, or absolute path of a Unix socket */
     uint16_t port;
-    bool may_be_secret; /* a lone word may be a misplaced password: hide it until it resolves */
+    /* The host came from a bare word in a connection string, which may be a misplaced password.
+     * Messages hide it until DNS has resolved it. */
+    bool may_be_secret;
 };
 
 static inline bool pawli_endpoint_is_unix(const struct pawli_endpoint *endpoint)

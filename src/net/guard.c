@@ -1,3 +1,5 @@
+/* Counts the threads that are inside OpenSSL or getaddrinfo(), so that fork() and exit() can wait
+ * for them. */
 #include "net/guard.h"
 
 #include <stdatomic.h>
@@ -10,9 +12,10 @@
 #include "platform/platform.h"
 #include "platform/trust_store.h"
 
-/* The timeouts keep exit() and fork() from hanging. A fork waits long for OpenSSL, because a large
- * CA file can take seconds to load. It waits only briefly for a lookup: one that takes longer is
- * blocked on a slow DNS server, and then holds no locks. */
+/* How long exit() and fork() wait for pawl's threads to leave OpenSSL or getaddrinfo(). A fork
+ * waits long for OpenSSL, because a large CA file can take seconds to load. It waits only briefly
+ * for a DNS lookup: one that takes longer is blocked on a slow DNS server, and then holds no
+ * mutex. */
 #define EXIT_TIMEOUT_MS 1000
 #define FORK_OPENSSL_TIMEOUT_MS 10000
 #define FORK_DNS_TIMEOUT_MS 100
@@ -41,7 +44,8 @@ static void guard_enter(struct guard *guard)
     pawli_mutex_unlock(&guard->mutex);
 }
 
-/* Keeps threads out until n_closing is decremented, and waits for those inside. */
+/* Waits up to @timeout_ms until no thread is inside the guarded library. No thread can enter until
+ * the caller decrements n_closing. */
 static void guard_close(struct guard *guard, int64_t timeout_ms)
 {
     int64_t until_ns = pawli_after_ns(timeout_ms);
@@ -75,7 +79,9 @@ static void after_fork_parent(void)
 
 static void after_fork_child(void)
 {
-    if (openssl.n_inside > 0) /* fork() stopped waiting: fail instead of risking a deadlock */
+    /* If fork() timed out while a thread was inside OpenSSL, that thread's mutexes stay locked in
+     * the child. Disable TLS there instead of risking a deadlock. */
+    if (openssl.n_inside > 0)
         atomic_store(&shut_down, true);
     guard_reset(&openssl);
     guard_reset(&dns);
@@ -105,7 +111,8 @@ void pawli_dns_leave(void)
     decrement(&dns, &dns.n_inside);
 }
 
-/* OpenSSL calls it before it frees anything. */
+/* Runs before OpenSSL frees its global state at exit. Waits for pawl's threads to leave OpenSSL,
+ * and keeps them from using it again. */
 static void on_openssl_cleanup(void)
 {
     atomic_store(&shut_down, true);

@@ -7,15 +7,18 @@
 
 #include <stdbool.h>
 
-/* Initialization is not guarded. Call this before starting a thread that uses OpenSSL, so that the
- * caller can fork at once. */
+/* Initializes OpenSSL. fork() does not wait for the initialization, so call this on the
+ * application's thread before starting a thread that uses OpenSSL. Otherwise the application could
+ * fork in the middle of it. */
 void pawli_openssl_init(void);
-/* The first call initializes OpenSSL. Returns false if it has been shut down: do not use it or call
- * leave. */
+/* Call this before using OpenSSL, so that fork() and exit() wait until pawli_openssl_leave(). The
+ * first call initializes OpenSSL. Returns false if OpenSSL has been shut down. In that case, do not
+ * use it and do not call pawli_openssl_leave(). */
 bool pawli_openssl_enter(void);
 void pawli_openssl_leave(void);
 
-/* Call this before starting a thread that enters, for the same reason. */
+/* Installs the fork handlers. Call it before starting a thread that calls pawli_dns_enter(), so
+ * that a fork() right afterwards already waits for that thread. */
 void pawli_guard_init(void);
 void pawli_dns_enter(void);
 void pawli_dns_leave(void);

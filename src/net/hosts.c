@@ -1,3 +1,4 @@
+/* Tries the servers of a store one after another until one accepts the connection. */
 #include "net/hosts.h"
 
 #include <stdbool.h>
@@ -31,7 +32,8 @@ static void select_next_host(struct pawli_hosts *hosts)
     hosts->current = (hosts->current + 1) % hosts->n_hosts;
 }
 
-/* An error that repeats is a warning only the first time. */
+/* Logs a failed connection attempt. If a host keeps failing with the same error, only the first
+ * line is a warning, so that an outage does not flood the log. */
 static void log_failure(struct pawli_host *host)
 {
     int error = host->dialer.error;
@@ -44,7 +46,8 @@ static void log_failure(struct pawli_host *host)
     host->logged_error = error;
 }
 
-/* Among errors of one rank, that of a server explains more than a refused connection. */
+/* Scores a host's error, to report the most informative one when all hosts have failed. Among
+ * errors of equal rank, one from a server that was reached wins over a refused connection. */
 static int error_usefulness(const struct pawli_host *host)
 {
     return 2 * pawli_dialer_error_rank(host->dialer.error) + host->was_reached;
@@ -76,7 +79,8 @@ static void on_dialed(struct pawli_dialer *dialer, int code)
         hosts->dialed(hosts);
         return;
     }
-    if (code != PAWL_ENOTPRIMARY) /* a standby is normal while another host is the primary */
+    /* Do not log a standby: finding one is normal while searching for the primary. */
+    if (code != PAWL_ENOTPRIMARY)
         log_failure(host);
     select_next_host(hosts);
     if (++hosts->n_failed < hosts->n_hosts)

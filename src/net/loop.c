@@ -1,4 +1,4 @@
-/* A client has few sockets, so the loop passes all of them to each poll. */
+/* The event loop. A client has few sockets, so the loop simply passes all of them to each poll. */
 #include "net/loop.h"
 
 #include <stdbool.h>
@@ -16,8 +16,8 @@
 
 struct pawli_loop {
     struct pawli_poller poller;
-    struct pawli_pollfd *fds;     /* has one spare slot for the poller */
-    struct pawli_watch **watches; /* parallel to fds */
+    struct pawli_pollfd *fds;     /* has one spare entry, for a descriptor of the poller's own */
+    struct pawli_watch **watches; /* watches[i] belongs to fds[i] */
     size_t n_watches;
     size_t capacity;
     struct pawli_timers timers;
@@ -29,9 +29,9 @@ struct pawli_loop {
     void *on_post_arg;
     struct pawli_mutex mutex; /* guards the members below */
     struct pawli_list tasks;
-    bool asleep;         /* blocked in the poller; signal the wakeup */
+    bool asleep;         /* the loop is blocked in poll, so a new task must signal `wakeup` */
     bool wake_requested; /* pawli_loop_wake() was called in this iteration */
-    bool wake_signaled;  /* the wakeup is readable */
+    bool wake_signaled;  /* `wakeup` is already readable, and needs no second signal */
 };
 
 static void wake_ready(struct pawli_watch *watch, unsigned what)
@@ -114,7 +114,7 @@ int pawli_loop_watch(struct pawli_loop *loop, struct pawli_watch *watch, pawl_fd
     return 0;
 }
 
-/* Moves the last watch into the vacant slot. */
+/* Removes a watch, and moves the last watch into its slot so that the arrays have no gaps. */
 void pawli_loop_unwatch(struct pawli_watch *watch)
 {
     struct pawli_loop *loop = watch->loop;
@@ -129,8 +129,9 @@ void pawli_loop_unwatch(struct pawli_watch *watch)
     watch->slot = 0;
 }
 
-/* Callbacks may add and remove watches. That only moves watches to lower slots, so going from the
- * last slot to the first skips none. */
+/* Polls the descriptors and runs the callbacks of those that are ready. A callback may add and
+ * remove watches. Removal only moves a watch to a lower slot, so going from the last slot to the
+ * first skips none. */
 static void poll_watches(struct pawli_loop *loop, int64_t until_ns)
 {
     if (!pawli_poller_wait(&loop->poller, loop->fds, loop->n_watches, until_ns))
@@ -231,8 +232,8 @@ static void flush(struct pawli_loop *loop)
         loop->flush(loop->flush_arg);
 }
 
-/* A long burst of tasks would delay renewals, and would leave replies unread until a healthy
- * connection times out. So this runs in between. */
+/* Handles sockets and timers in the middle of a long burst of tasks. Without this, the burst would
+ * delay renewals, and would leave replies unread until a healthy connection times out. */
 static void serve_io_and_timers(struct pawli_loop *loop)
 {
     poll_watches(loop, 0);
@@ -273,7 +274,8 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
     bool sleep;
 
     flush(loop);
-    next_ns = MIN(until_ns, pawli_timers_next_ns(&loop->timers)); /* a failed flush sets timers */
+    /* Read the next timer only after the flush, because a failed write can set new timers. */
+    next_ns = MIN(until_ns, pawli_timers_next_ns(&loop->timers));
     sleep = next_ns > pawli_boot_ns() && prepare_to_block(loop);
     poll_watches(loop, sleep ? next_ns : 0);
     pawli_loop_work(loop);

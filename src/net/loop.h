@@ -15,7 +15,8 @@
 
 struct pawli_loop;
 
-/* Embed in the descriptor's owner. A zero-initialized watch is inactive. */
+/* Registers one descriptor with the event loop. Embed it in the object that owns the descriptor. A
+ * zeroed watch is inactive. */
 struct pawli_watch {
     struct pawli_loop *loop;
     size_t slot; /* index in the loop's table plus one, or 0 if inactive */
@@ -30,25 +31,26 @@ struct pawli_task {
     void (*run)(struct pawli_task *task);
 };
 
-/* 0, PAWL_ENOMEM or PAWL_ESYSTEM. */
+/* Creates an event loop. Returns 0, PAWL_ENOMEM or PAWL_ESYSTEM. */
 int pawli_loop_new(struct pawli_loop **ret_loop);
-/* Tasks that were posted and did not run are dropped. */
+/* Frees the loop. Tasks that are still queued are dropped without running. */
 void pawli_loop_free(struct pawli_loop *loop);
 
 /* Watch @fd for PAWLI_IN and/or PAWLI_OUT, or change what is watched (level-triggered). Errors and
  * hang-ups are reported as IN and OUT. @watch->ready must be set. Returns 0 or PAWL_ENOMEM. */
 int pawli_loop_watch(struct pawli_loop *loop, struct pawli_watch *watch, pawl_fd fd, unsigned what);
-/* Safe to call twice; call it before the descriptor is closed. */
+/* Stops watching a descriptor. Call it before the descriptor is closed. Calling it twice is
+ * safe. */
 void pawli_loop_unwatch(struct pawli_watch *watch);
 
-/* See util/timers.h. */
+/* These set or cancel a timer that fires on the loop at @at_ns. See util/timers.h. */
 void pawli_loop_timer_set(struct pawli_loop *loop, struct pawli_timer *timer, int64_t at_ns);
 void pawli_loop_timer_clear(struct pawli_loop *loop, struct pawli_timer *timer);
 
 /* Queues @task, which is borrowed until it runs. Tasks run in FIFO order. Thread-safe. */
 void pawli_loop_post(struct pawli_loop *loop, struct pawli_task *task);
 
-/* Removes @task from the queue, where it must be. */
+/* Removes a posted task so that it does not run. The task must still be queued. */
 void pawli_loop_cancel(struct pawli_loop *loop, struct pawli_task *task);
 
 /* Makes the current or next pawli_loop_run() return without blocking. Thread-safe. */
@@ -64,10 +66,11 @@ void pawli_loop_work(struct pawli_loop *loop);
 /* Returns the earliest timer expiry, or PAWLI_NEVER. */
 int64_t pawli_loop_next_timer_ns(const struct pawli_loop *loop);
 
-/* Sets a callback that pawli_loop_post() calls on the posting thread. */
+/* Sets a callback that pawli_loop_post() calls on the posting thread, so that a thread can be woken
+ * to run the loop. */
 void pawli_loop_on_post(struct pawli_loop *loop, void (*posted)(void *arg), void *arg);
 
-/* Thread-safe. */
+/* Returns whether posted tasks are waiting to run. Thread-safe. */
 bool pawli_loop_has_tasks(struct pawli_loop *loop);
 
 /* Sets a callback that runs before blocking and after each iteration, to batch writes. */

@@ -1,5 +1,5 @@
-/* Runs each lookup on a helper thread. Completion is signaled through a wakeup instead of a loop
- * task, because a lookup may outlive the loop. */
+/* Runs each DNS lookup on a helper thread. The thread signals its result through a descriptor
+ * instead of posting a task, because the event loop may be freed before a slow lookup returns. */
 #include "net/resolver.h"
 
 #include <stdatomic.h>
@@ -16,8 +16,8 @@
 #include "util/list.h"
 
 struct pawli_resolve {
-    atomic_int refs;          /* the owner's and the helper thread's */
-    struct pawli_mutex mutex; /* guards finished and result until completed is set */
+    atomic_int refs;          /* one for the requester, and one while the helper thread runs */
+    struct pawli_mutex mutex; /* guards `finished` and `result` until `completed` is set */
     struct pawli_wakeup finished;
     struct pawli_lookup result;
     struct pawli_watch watch;
@@ -49,7 +49,8 @@ static void *lookup_thread(void *arg)
     pawli_dns_leave();
     pawli_mutex_lock(&resolve->mutex);
     resolve->result = result;
-    pawli_wakeup_signal(resolve->finished); /* under the mutex: the loop closes it */
+    /* Signal under the mutex, because the loop closes this descriptor as soon as it wakes. */
+    pawli_wakeup_signal(resolve->finished);
     pawli_mutex_unlock(&resolve->mutex);
     resolve_unref(resolve);
     return NULL;
@@ -82,7 +83,8 @@ static void on_lookup_done(struct pawli_watch *watch, unsigned what)
     (void)what;
     pawli_loop_unwatch(watch);
     pawli_mutex_lock(&resolve->mutex);
-    /* Close it now, so that a process at its descriptor limit can open the socket. */
+    /* Close the wakeup descriptor before the callback connects, so that a process at its descriptor
+     * limit can still open the socket. */
     pawli_wakeup_close(resolve->finished);
     resolve->finished = PAWLI_NO_WAKEUP;
     pawli_mutex_unlock(&resolve->mutex);

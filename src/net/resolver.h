@@ -23,8 +23,8 @@ bool pawli_resolve_is_done(const struct pawli_resolve *resolve);
 const struct pawli_address *pawli_resolve_addresses(const struct pawli_resolve *resolve,
                                                     const char **ret_reason);
 
-/* Returns when the lookup started. Its result is no older than that, apart from DNS caches. It is
- * zero for an IP address. */
+/* Returns when the lookup started, which limits the age of its result, apart from DNS caches.
+ * Returns a zeroed instant if the host was an IP address. */
 struct pawli_instant pawli_resolve_started(const struct pawli_resolve *resolve);
 
 /* True if the name definitely has no address. False after a temporary DNS failure. */

@@ -1,3 +1,4 @@
+/* A non-blocking stream over a plain socket. tls.c adds encryption on top. */
 #include "net/stream.h"
 
 #include <stdbool.h>
@@ -6,7 +7,7 @@
 
 #include "platform/platform.h"
 
-/* Returns @rc. */
+/* Writes @what and the text of the last system error to stream->reason, and returns @rc. */
 static int fail(struct pawli_stream *stream, int rc, const char *what)
 {
     char text[PAWLI_ERROR_TEXT_LEN];

@@ -1,5 +1,5 @@
-/* Non-blocking byte stream, plain or TLS. The owner watches @fd for the events in @want. Writes
- * never raise SIGPIPE. */
+/* A non-blocking byte stream, plain or TLS. When a call cannot proceed, the caller polls stream->fd
+ * for the event in stream->want. Writes never raise SIGPIPE. */
 #ifndef PAWLI_NET_STREAM_H
 #define PAWLI_NET_STREAM_H
 
@@ -15,20 +15,22 @@ struct pawli_stream;
 struct pawli_stream_ops {
     /* Continues connecting. Returns 1 when ready, 0 to wait for @want, or an error. */
     int (*step)(struct pawli_stream *stream);
-    /* Return the byte count, 0 to wait for @want, or an error with @reason
-     * set. */
+    /* read and write return the number of bytes transferred, or an error with stream->reason set.
+     * They return 0 if the caller must first wait for the event in stream->want. */
     ptrdiff_t (*read)(struct pawli_stream *stream, void *data, size_t len);
     ptrdiff_t (*write)(struct pawli_stream *stream, const void *data, size_t len);
-    void (*done)(struct pawli_stream *stream); /* may be NULL */
+    void (*done)(struct pawli_stream *stream); /* frees the TLS state on close; may be NULL */
 };
 
 struct pawli_stream {
     const struct pawli_stream_ops *ops;
     pawl_fd fd;
-    pawl_fd step_fd;  /* what to watch instead of fd while connecting */
-    unsigned want;    /* PAWLI_IN or PAWLI_OUT, after a call returned 0 */
+    /* The descriptor to poll while connecting. It differs from fd while another thread verifies the
+     * server's certificate. */
+    pawl_fd step_fd;
+    unsigned want;    /* the event to wait for after a call returned 0: PAWLI_IN or PAWLI_OUT */
     void *tls;        /* private to tls.c */
-    bool eof;         /* the peer closed a connection without TLS in an orderly way */
+    bool eof;         /* the peer closed the connection normally; never set with TLS */
     char reason[256]; /* last error message */
 };
 
@@ -36,7 +38,8 @@ void pawli_stream_init(struct pawli_stream *stream);
 /* Starts a TCP or Unix socket connection. Complete it with pawli_stream_step(). Returns 0,
  * PAWL_ECONNECT or PAWL_ESYSTEM. */
 int pawli_stream_open(struct pawli_stream *stream, const struct pawli_address *address);
-/* With @reset, aborts the connection with a TCP RST, which discards pending data. */
+/* Closes the stream. With @reset, aborts the connection with a TCP RST, which discards unsent
+ * data. */
 void pawli_stream_close(struct pawli_stream *stream, bool reset);
 
 static inline int pawli_stream_step(struct pawli_stream *stream)

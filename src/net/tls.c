@@ -1,4 +1,5 @@
-/* Uses a custom BIO because OpenSSL's socket BIO calls write(2), which can raise SIGPIPE. */
+/* TLS for a stream, with OpenSSL. It uses a custom BIO because OpenSSL's socket BIO calls write(2),
+ * which can raise SIGPIPE. */
 #include "net/tls.h"
 
 #include <limits.h>
@@ -23,9 +24,10 @@ struct tls {
     SSL_CTX *ctx;
     BIO_METHOD *method;
     bool ready;
-    /* Application data has arrived, so the post-handshake messages are processed. Reads and writes
-     * now need no global OpenSSL state and skip the guard. This lets locks be released during
-     * exit(). */
+    /* Application data has arrived, so OpenSSL has processed the messages that follow the
+     * handshake. From then on, reads and writes need no global OpenSSL state, and skip
+     * pawli_openssl_enter(). Locks can therefore still be released during exit(), after OpenSSL has
+     * shut down. */
     bool received_data;
 };
 
@@ -92,7 +94,9 @@ static const char *openssl_error_text(char text[PAWLI_ERROR_TEXT_LEN])
     return reason != NULL ? reason : "unknown reason";
 }
 
-/* A wrong path is permanent. Other causes, such as a lack of file descriptors, may pass. */
+/* Reports that a certificate or key file could not be loaded. A wrong path gives PAWL_EADDRESS,
+ * which is not retried. Other causes, such as a lack of file descriptors, may be temporary and give
+ * PAWL_ETLS. */
 static int fail_file(struct pawli_stream *stream, const char *option, const char *file)
 {
     int cause = ERR_SYSTEM_ERROR(ERR_peek_error()) ? ERR_GET_REASON(ERR_peek_error()) : 0;
@@ -103,7 +107,8 @@ static int fail_file(struct pawli_stream *stream, const char *option, const char
     return pawli_error_is_bad_path(cause) ? PAWL_EADDRESS : PAWL_ETLS;
 }
 
-/* The default callback prompts on the terminal, which would block lease renewal. */
+/* Refuses to decrypt a private key. OpenSSL's default callback would prompt for the passphrase on
+ * the terminal, which would block the event loop and all lease renewals. */
 static int reject_passphrase(char *text, int size, int writing, void *encrypted)
 {
     (void)text;
@@ -150,8 +155,8 @@ static int load_files(struct pawli_stream *stream, SSL_CTX *ctx,
     return load_key(stream, ctx, config->key_file);
 }
 
-/* Strips the trailing dot, which certificates omit. Rejects a leading dot, which OpenSSL treats as
- * matching every subdomain. */
+/* Prepares a host name for certificate verification. Strips a trailing dot, which certificates
+ * omit. Rejects a leading dot, which OpenSSL treats as matching every subdomain. */
 static bool normalize_host_name(const char *name, char ret_name[256])
 {
     size_t len = strlen(name);
@@ -202,8 +207,9 @@ static int set_bio(struct pawli_stream *stream, struct tls *tls)
     return 0;
 }
 
-/* Sets the error message. Call directly after the failed operation. Returns PAWL_EADDRESS if the
- * server has proved that the address does not fit it, so that a retry cannot help. */
+/* Sets stream->reason and returns the error for a failed OpenSSL call. Call it directly after that
+ * call. The error is PAWL_EADDRESS if the configuration is wrong and a retry cannot help: a
+ * certificate was refused, or the port does not use TLS. */
 static int fail_ssl(struct pawli_stream *stream, int kind)
 {
     struct tls *tls = stream->tls;
@@ -237,8 +243,9 @@ static int fail_ssl(struct pawli_stream *stream, int kind)
     return tls->ready ? PAWL_ECONNECT : PAWL_ETLS;
 }
 
-/* Maps the return value @n to 0 (wait) or an error. Clears the thread's error queue, which is
- * shared with the application's own use of OpenSSL. */
+/* Translates the return value @n of an unsuccessful OpenSSL call to 0 (wait for stream->want) or an
+ * error. Clears the thread's error queue, which is shared with the application's own use of
+ * OpenSSL. */
 static int handle_ssl_result(struct pawli_stream *stream, int n)
 {
     struct tls *tls = stream->tls;
@@ -325,7 +332,8 @@ static int make_ssl(struct pawli_stream *stream, struct tls *tls,
     tls->ctx = SSL_CTX_new(TLS_client_method());
     if (tls->ctx == NULL || SSL_CTX_set_min_proto_version(tls->ctx, TLS1_2_VERSION) != 1)
         return PAWL_ENOMEM;
-    /* The output buffer may be reallocated before a write is retried. */
+    /* Allow a write to be retried from another address, because the output buffer may be
+     * reallocated in between. */
     SSL_CTX_set_mode(tls->ctx, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
     rc = load_files(stream, tls->ctx, config);
     if (rc < 0)

@@ -12,7 +12,7 @@
 struct pawli_tls_config {
     const char *server_name;         /* host name or IP address to verify */
     const char *name_for_ip;         /* default server_name when dialing an IP address, or NULL */
-    const char *ca_file;             /* NULL to use roots */
+    const char *ca_file;             /* CA certificates to trust; NULL to use `roots` */
     struct pawli_trust_store *roots; /* system CA certificates */
     const char *cert_file;           /* client certificate, or NULL */
     const char *key_file;
@@ -20,7 +20,8 @@ struct pawli_tls_config {
     bool http2;    /* offer HTTP/2 through ALPN */
 };
 
-/* The settings of a client. The result borrows from both arguments. */
+/* Returns the TLS settings from a client's options. The result points into @opts and to @roots, so
+ * both must outlive it. */
 static inline struct pawli_tls_config pawli_tls_config_of(const struct pawl_client_options *opts,
                                                           struct pawli_trust_store *roots)
 {
@@ -37,7 +38,8 @@ static inline struct pawli_tls_config pawli_tls_config_of(const struct pawl_clie
  * PAWL_ENOMEM, or another error with @stream->reason set. Close the stream after an error. */
 int pawli_tls_start(struct pawli_stream *stream, const struct pawli_tls_config *config);
 
-/* Loads the system CA certificates ahead of the first connection, which would block the loop. */
+/* Loads the system CA certificates in advance. Loading them during the first connection would block
+ * the event loop. */
 void pawli_tls_load_roots(struct pawli_trust_store *roots);
 void pawli_tls_free_roots(struct pawli_trust_store *roots);
 

@@ -1,3 +1,4 @@
+/* A growable byte buffer that wipes its memory before freeing it. */
 #include "util/buf.h"
 
 #include <stdint.h>
@@ -10,11 +11,11 @@
 #include "util/invariant.h"
 
 #define INITIAL_CAPACITY ((size_t)512)
-#define RETAINED_CAPACITY ((size_t)65536) /* largest allocation that survives a clear */
+#define RETAINED_CAPACITY ((size_t)65536) /* pawli_buf_clear() frees a larger allocation */
 
 void pawli_buf_destroy(struct pawli_buf *buf)
 {
-    /* The buffer may have contained a password. */
+    /* Wipe the memory before freeing it, because the buffer may have contained a password. */
     if (buf->data != NULL)
         explicit_bzero(buf->data, buf->capacity);
     free(buf->data);

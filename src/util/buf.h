@@ -19,7 +19,8 @@ struct pawli_buf {
 void pawli_buf_destroy(struct pawli_buf *buf);
 char *pawli_buf_grow(struct pawli_buf *buf, size_t len);
 void pawli_buf_consume(struct pawli_buf *buf, size_t len);
-void pawli_buf_clear(struct pawli_buf *buf); /* keeps a small allocation for reuse */
+/* Empties it, but keeps a small allocation for reuse. */
+void pawli_buf_clear(struct pawli_buf *buf);
 
 /* Returns space for @len more bytes, or NULL if out of memory (the buffer is unchanged). Call
  * pawli_buf_commit() after writing. */
@@ -53,7 +54,7 @@ static inline size_t pawli_buf_len(const struct pawli_buf *buf)
     return buf->end - buf->start;
 }
 
-/* NULL if nothing was ever written. */
+/* Returns the bytes that are not consumed yet, or NULL if the buffer has no allocation. */
 static inline const char *pawli_buf_data(const struct pawli_buf *buf)
 {
     return buf->data == NULL ? NULL : buf->data + buf->start;

@@ -1,3 +1,4 @@
+/* Glob matching on bytes, without recursion. */
 #include "util/glob.h"
 
 #include <stdbool.h>
@@ -10,7 +11,8 @@ static unsigned char next_literal(const char **pattern)
     return (unsigned char)*(*pattern)++;
 }
 
-/* @pattern points behind the opening bracket. Moves it past the closing one. */
+/* Returns whether @byte is in a set such as [a-z]. *pattern must point just after the opening
+ * bracket, and is moved past the closing one. */
 static bool match_set(const char **pattern, unsigned char byte)
 {
     bool negated = **pattern == '^';
@@ -31,7 +33,8 @@ static bool match_set(const char **pattern, unsigned char byte)
     return found != negated;
 }
 
-/* Moves @pattern past its first element, which is not a star. */
+/* Returns whether @byte matches the first element of *pattern, which must not be a star. Moves
+ * *pattern past that element. */
 static bool match_byte(const char **pattern, unsigned char byte)
 {
     if (**pattern != '?' && **pattern != '[')
@@ -39,7 +42,8 @@ static bool match_byte(const char **pattern, unsigned char byte)
     return *(*pattern)++ == '?' || match_set(pattern, byte);
 }
 
-/* After a mismatch, only the latest star needs to take one more byte. */
+/* After a mismatch, the match backtracks to the most recent '*' and lets it consume one more byte.
+ * Earlier stars never need to be tried again, so no recursion is needed. */
 bool pawli_glob_match(const char *pattern, const char *text)
 {
     const char *after_star = NULL;

@@ -1,4 +1,4 @@
-/* Patterns of pawl_list(). */
+/* Matches lock names against the glob patterns of pawl_list(). */
 #ifndef PAWLI_UTIL_GLOB_H
 #define PAWLI_UTIL_GLOB_H
 

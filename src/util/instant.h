@@ -1,8 +1,9 @@
-/* A point in time on two clocks, for proofs that must not survive a pause.
+/* A point in time on two clocks. Use it for facts that are safe to trust only for a short time,
+ * such as "this server is the primary", whose age must never be underestimated.
  *
  * The boot clock stands still while a virtual machine is frozen, and the wall clock can be set
- * back. So the elapsed time is the larger of the two. A forward step of the wall clock only makes a
- * proof expire early. */
+ * back. So the elapsed time is the larger of what the two clocks show. A forward step of the wall
+ * clock is harmless: it only makes a fact look older than it is. */
 #ifndef PAWLI_UTIL_INSTANT_H
 #define PAWLI_UTIL_INSTANT_H
 
@@ -11,7 +12,7 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 
-/* A zeroed instant is long ago. */
+/* One moment on the boot clock and the wall clock. A zeroed instant counts as long ago. */
 struct pawli_instant {
     int64_t boot_ns;
     int64_t real_ns;

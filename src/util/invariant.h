@@ -6,8 +6,8 @@
 
 #include <stdbool.h>
 
-/* 0 or 1. The value is chosen at link time, so the simulators run the same object code as users do.
- * Test it with `if`, not `#if`. */
+/* Whether the internal checks are on. The value is chosen at link time, so that the simulators run
+ * the same object code as users do. Test it with `if`, not `#if`. */
 #define PAWL_CHECK_INVARIANTS ((bool)pawli_check_invariants)
 
 /* If checks are on and @condition is false, prints it and aborts. @number refers to the list of
@@ -15,7 +15,8 @@
 #define PAWL_INVARIANT(number, condition)                                                          \
     PAWLI_CHECK(condition, "invariant " #number " is violated: " #condition)
 
-/* The same for a local rule, such as the precondition of a function. */
+/* If checks are on and @condition is false, prints it and aborts. Use it for a local rule without a
+ * number, such as the precondition of a function. */
 #define PAWL_ASSERT(condition) PAWLI_CHECK(condition, "assertion failed: " #condition)
 
 #define PAWLI_CHECK(condition, message)                                                            \

@@ -33,7 +33,7 @@ static inline void pawli_list_append(struct pawli_list *list, struct pawli_list 
     list->prev = node;
 }
 
-/* Leaves the node as an empty list, so that removing twice is harmless. */
+/* Unlinks @node and makes it an empty list, so that removing it twice is harmless. */
 static inline void pawli_list_remove(struct pawli_list *node)
 {
     node->prev->next = node->next;
@@ -63,12 +63,13 @@ static inline void *pawli_list_item(const struct pawli_list *list, struct pawli_
 #define PAWLI_LIST_POP(list, type, member)                                                         \
     ((type *)pawli_list_item(list, pawli_list_pop(list), offsetof(type, member)))
 
-/* Declares @item, which points to each object in turn. The body must not remove it. */
+/* Loops over the objects in @list, declaring @item as the pointer to the current one. The body must
+ * not remove @item. */
 #define FOR_EACH(type, item, list, member)                                                         \
     for (type *item = pawli_list_item(list, (list)->next, offsetof(type, member)); (item) != NULL; \
          (item) = pawli_list_item(list, (item)->member.next, offsetof(type, member)))
 
-/* The same, but the body may remove and free @item. */
+/* Like FOR_EACH, but the body may remove and free @item. */
 #define FOR_EACH_SAFE(type, item, list, member)                                                    \
     for (type *item = pawli_list_item(list, (list)->next, offsetof(type, member)), *following;     \
          (item) != NULL &&                                                                         \

@@ -1,3 +1,4 @@
+/* A hash map with chaining, whose nodes are embedded in the caller's objects. */
 #include "util/map.h"
 
 #include <stdint.h>
@@ -24,7 +25,7 @@ uint64_t pawli_hash(uint64_t hash, const void *data, size_t len)
 
 static size_t bucket_index(const struct pawli_map *map, uint64_t hash)
 {
-    /* The high bits of FNV mix better than the low ones. */
+    /* Fold the high bits into the index, because FNV mixes them better than the low bits. */
     return (size_t)((hash ^ (hash >> 32)) & (map->n_buckets - 1));
 }
 

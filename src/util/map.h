@@ -23,7 +23,8 @@ void pawli_map_destroy(struct pawli_map *map); /* does not free the nodes */
 #define PAWLI_HASH_START UINT64_C(0xcbf29ce484222325)
 uint64_t pawli_hash(uint64_t hash, const void *data, size_t len);
 
-/* Returns 0, or PAWL_ENOMEM if the first table cannot be allocated. A failed resize is harmless. */
+/* Inserts @node. Returns 0, or PAWL_ENOMEM if the first bucket array cannot be allocated. If a
+ * later resize fails, the node is still inserted, and lookups only get slower. */
 int pawli_map_add(struct pawli_map *map, struct pawli_map_node *node, uint64_t hash);
 void pawli_map_remove(struct pawli_map *map, struct pawli_map_node *node);
 

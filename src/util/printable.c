@@ -1,3 +1,4 @@
+/* Makes untrusted bytes safe to print, and formats numbers. */
 #include "util/printable.h"
 
 #include <stdbool.h>

@@ -27,7 +27,8 @@ char *pawli_escape(char *out, const char *data, size_t len);
 
 #define PAWLI_DECIMAL_SIZE 22
 
-/* Formats @number at the end of @text, and returns its start. snprintf() is ten times slower. */
+/* Writes @number in decimal at the end of the buffer @text, and returns a pointer to its first
+ * character. It exists because snprintf() is ten times slower. */
 const char *pawli_decimal(char text[PAWLI_DECIMAL_SIZE], int64_t number);
 /* The text of a number, valid until the end of the enclosing block. */
 #define PAWLI_DECIMAL(number) pawli_decimal((char[PAWLI_DECIMAL_SIZE]){ 0 }, (int64_t)(number))

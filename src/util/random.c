@@ -1,3 +1,4 @@
+/* Generates random IDs and jitter. */
 #include "util/random.h"
 
 #include <stddef.h>

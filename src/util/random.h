@@ -14,7 +14,8 @@ int pawli_random_id(char ret_id[PAWLI_ID_LEN + 1]);
  * machine would reuse them. */
 int pawli_random_two_ids(char ret_a[PAWLI_ID_LEN + 1], char ret_b[PAWLI_ID_LEN + 1]);
 
-/* xorshift for jitter; @state must not be 0. Returns a number in [0, bound), bound > 0. */
+/* Returns a fast pseudo-random number in [0, bound), for jitter and not for secrets. *state must
+ * not be 0, and @bound must be positive. */
 uint64_t pawli_jitter(uint64_t *state, uint64_t bound);
 
 #endif

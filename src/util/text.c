@@ -1,3 +1,4 @@
+/* String helpers for parsing and formatting store addresses. */
 #include "util/text.h"
 
 #include <ctype.h>

@@ -22,7 +22,7 @@ int64_t pawli_text_parse_number(const char *text, int64_t max);
 
 /* Ends @text at the first @separator and returns the rest, or NULL if there is no separator. */
 char *pawli_text_split(char *text, char separator);
-/* Removes white space at the end, and returns the first character that is not white space. */
+/* Removes white space at the end of @text, and returns a pointer past its leading white space. */
 char *pawli_text_trim(char *text);
 /* Replaces each of @characters by @replacement, or removes it if that is 0. Returns @text. */
 char *pawli_text_replace(char *text, const char *characters, char replacement);
@@ -32,7 +32,7 @@ char *pawli_text_percent_decode(char *text);
 /* These append to the string in @buf, and truncate the result to fit @size. */
 __attribute__((format(printf, 3, 4))) void pawli_text_append(char *buf, size_t size,
                                                              const char *format, ...);
-/* Percent-encodes all but the @allowed characters. */
+/* Appends @text to the string in @buf, percent-encoding all but the @allowed characters. */
 void pawli_text_append_encoded(char *buf, size_t size, const char *text, const char *allowed);
 
 #endif

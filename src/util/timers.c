@@ -36,7 +36,8 @@ static struct pawli_timer *meld(struct pawli_timer *a, struct pawli_timer *b)
     return a;
 }
 
-/* Joins a list of trees: first in pairs, then the pairs in reverse order. */
+/* Merges a list of sibling trees into one heap and returns its root: first in pairs, then the pairs
+ * in reverse order. These two passes give a pairing heap its logarithmic amortized cost. */
 static struct pawli_timer *meld_siblings(struct pawli_timer *first)
 {
     struct pawli_timer *pairs = NULL;
@@ -68,7 +69,8 @@ static void add_tree(struct pawli_timers *timers, struct pawli_timer *tree)
 void pawli_timers_set(struct pawli_timers *timers, struct pawli_timer *timer, int64_t at_ns)
 {
     PAWL_ASSERT(timer->fire != NULL);
-    /* Defer to the next run, so a timer that re-arms itself in the past cannot starve the loop. */
+    /* If a timer callback sets a timer that is already due, move it to the next run. Otherwise a
+     * timer that keeps setting itself would starve the event loop. */
     if (timers->running && at_ns <= timers->run_ns)
         at_ns = pawli_add_ns(timers->run_ns, 1);
     pawli_timers_clear(timers, timer);
@@ -106,7 +108,7 @@ size_t pawli_timers_run(struct pawli_timers *timers, int64_t now_ns)
         struct pawli_timer *timer = timers->root;
 
         pawli_timers_clear(timers, timer);
-        timer->fire(timer); /* may free it */
+        timer->fire(timer); /* the callback may free the timer */
         n_fired++;
     }
     timers->running = false;

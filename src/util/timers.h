@@ -6,7 +6,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Embed in the owning object, and clear it before that is freed. A zeroed timer is not set. */
+/* A one-shot timer. Embed it in the object that it belongs to, and clear it before freeing that
+ * object. A zeroed timer is not set. */
 struct pawli_timer {
     void (*fire)(struct pawli_timer *timer);
     int64_t at_ns;
@@ -21,7 +22,7 @@ struct pawli_timers {
     struct pawli_timer *root;
     uint64_t next_sequence;
     bool running;
-    int64_t run_ns; /* time of the current run */
+    int64_t run_ns; /* the now_ns of the pawli_timers_run() that is in progress */
 };
 
 static inline bool pawli_timer_is_set(const struct pawli_timer *timer)
