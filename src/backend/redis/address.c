@@ -45,7 +45,8 @@ static const struct pawli_alias aliases[] = {
     { 0 },
 };
 
-/* These only tune those libraries. Accepting them lets an application share its address. */
+/* Parameters that only tune other Redis clients. pawl accepts and ignores them, so that an
+ * application can use one connection string for pawl and for its usual client. */
 static const char ignored[] =
     /* StackExchange.Redis */
     "abortConnect allowAdmin channelPrefix configChannel configCheckSeconds connectRetry "
@@ -62,8 +63,8 @@ static const char ignored[] =
     "max_retries min_idle_conns pool_size pool_timeout retry_on_error retry_on_timeout "
     "socket_keepalive socket_read_size timeout write_timeout";
 
-/* StackExchange.Redis uses TLS by default for Azure Managed Redis, and with its TLS port for Azure
- * Cache for Redis. */
+/* The Azure domains for which StackExchange.Redis turns TLS on by default, and pawl does the same:
+ * always for Azure Managed Redis, and on port 6380 for Azure Cache for Redis. */
 static const char azure_managed_domains[] =
     ".redis.azure.net .redis.chinacloudapi.cn .redis.usgovcloudapi.net .redis.sovcloud-api.de "
     ".redis.sovcloud-api.fr .redisenterprise.cache.azure.net";
@@ -79,7 +80,8 @@ static int parse_socket(struct pawli_url *url, char *hosts, char *path)
 
     if (url->n_endpoints > 0 || hosts[0] != '\0' || path == NULL || path[0] == '\0')
         return pawli_url_error("a socket needs three slashes and a path: redis+unix:///path");
-    /* With a password, an '@' suggests that the path is the rest of that password. */
+    /* Reject a path that may contain part of a badly escaped password. If the URL has a password,
+     * any '@' in the path suggests that the password had an unescaped '/' and continues there. */
     if (strpbrk(path, url->password != NULL ? "=:@" : "=:") != NULL || strstr(path, "@/") != NULL)
         return pawli_url_error("percent-encode '=', ':' and '@' in a socket path; use "
                                "redis+unix://[user:password@]/path");
@@ -102,7 +104,8 @@ int pawli_redis_parse_hosts_and_db(struct pawli_url *url, char *hosts, char *pat
     return pawli_url_add_param(url, "db", path);
 }
 
-/* As in redis-py, the host is localhost by default. A path that is not a number is a socket. */
+/* Parses the host and path of a redis:// URL. Without a host, a path that is not a database number
+ * names a Unix socket. Otherwise the host defaults to localhost, as in redis-py. */
 static int parse_server(struct pawli_url *url, char *hosts, char *path)
 {
     char local[sizeof "localhost:65535"];
@@ -118,7 +121,7 @@ static int parse_server(struct pawli_url *url, char *hosts, char *path)
     return pawli_redis_parse_hosts_and_db(url, hosts, path);
 }
 
-/* The path is "service[/db]". */
+/* Parses the sentinels' addresses and the path of a Sentinel URL, which is "service[/db]". */
 static int parse_sentinels(struct pawli_url *url, char *hosts, char *path)
 {
     char *db = path != NULL ? pawli_text_split(path, '/') : NULL;
@@ -135,7 +138,9 @@ static int add_host_item(struct pawli_url *url, char *item)
         url->n_params > 0 && strcasestr(url->params[url->n_params - 1].name, "password") != NULL;
     const char *colon = strrchr(item, ':');
 
-    /* CSRedis and FreeRedis allow a comma in a password, where StackExchange.Redis sees a host. */
+    /* In "password=a,b", CSRedis and FreeRedis read "b" as part of the password, but
+     * StackExchange.Redis reads it as a host. Refuse to guess, unless a port shows that it is a
+     * host. */
     if (follows_password && (colon == NULL || !pawli_text_consists_of(colon + 1, PAWLI_DIGITS)))
         return pawli_url_error(
             "a host after the password needs a port; if the password has a comma, use " URL_FORM);
@@ -158,7 +163,8 @@ static bool has_tls_by_default(const struct pawli_url *url)
     return is_cache ? has_tls_port : is_managed;
 }
 
-/* Even a single word is one: it names a host. */
+/* Accepts any text as a Redis connection string, because even a single word is valid: it names a
+ * host. */
 static bool is_connection_string(const char *text)
 {
     (void)text;
@@ -176,7 +182,8 @@ static int add_item(struct pawli_url *url, char *item)
     pawli_text_replace(name, PAWLI_SPACES, '\0');
     if (pawli_url_may_hold_password(name))
         pawli_url_mark_secret(url, item, item_len + 1);
-    /* "$COMMAND=" renames or disables a command. Those that pawl needs are checked at connect. */
+    /* Ignore "$COMMAND=...", with which StackExchange.Redis renames or disables a command. pawl
+     * checks the commands that it needs when it connects. */
     return name[0] == '$' ? 0 : pawli_url_add_param(url, name, pawli_text_trim(value));
 }
 
@@ -195,7 +202,8 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
         rc = add_item(url, strsep(&rest, ","));
     if (rc == 0 && url->n_endpoints == 0)
         return pawli_url_error("the host is missing; use " STRING_FORM " or " URL_FORM);
-    /* Without "password=", a password looks like a host without a port. */
+    /* If the user forgot "password=", the password is parsed as a host without a port. Mark such
+     * hosts, so that messages and logs do not print them. */
     for (size_t i = is_one_word ? 0 : 1; i < url->n_endpoints; i++)
         url->endpoints[i].may_be_secret = pawli_url_find_param(url, "password") == NULL &&
                                           url->endpoints[i].port == 0 &&
@@ -210,7 +218,7 @@ static int parse_connection_string(struct pawli_url *url, char *rest)
     return rc;
 }
 
-/* ---- Both ---- */
+/* ---- Steps that URLs and connection strings share ---- */
 
 static int complete(struct pawli_url *url)
 {
@@ -248,7 +256,8 @@ static int check_foreign_tls(struct pawli_url *url, bool insecure)
     return 0;
 }
 
-/* redis-py's ssl_cert_reqs. pawl's own parameter, insecure, takes precedence. */
+/* Applies redis-py's parameter ssl_cert_reqs, where "none" turns certificate verification off.
+ * pawl's own parameter `insecure` takes precedence. */
 static int apply_cert_reqs(struct pawli_url *url, struct pawl_client_options *opts)
 {
     const char *verify = pawli_url_take(url, "ssl_cert_reqs");

@@ -9,7 +9,8 @@
 
 extern const struct pawli_dialect pawli_redis_dialect;
 
-/* A parse_location for "host,host/db". The database becomes the parameter db. */
+/* Parses the part "host,host/db" of a URL, and stores the database number as the parameter "db".
+ * For use as pawli_scheme.parse_location. */
 int pawli_redis_parse_hosts_and_db(struct pawli_url *url, char *hosts, char *path);
 
 #endif

@@ -33,8 +33,9 @@
 
 /* ---- Node events ---- */
 
-/* Other clients of the store may use a recovery period although this URL has none. After a failover
- * this client would grant the locks that they are about to reclaim, so it adopts their period. */
+/* For a URL without recovery_period: adopts the period that the server's other clients use. Without
+ * it, after a failover this client could acquire lost locks that those clients still hold and are
+ * about to restore. */
 static void adopt_recovery_period(struct pawli_redis_store *store)
 {
     struct pawli_topology *topology = store->topology;
@@ -45,7 +46,8 @@ static void adopt_recovery_period(struct pawli_redis_store *store)
         period_ms = topology->ops->primary(topology, 0)->server.recovery_period_ms;
         is_sharded = topology->ops->primary(topology, 0)->server.is_sharded;
     }
-    /* No client of a sharding proxy has a period. A marker there may be from before the proxy. */
+    /* A recovery period cannot work behind a sharding proxy, so adopt none. A recovery marker that
+     * the handshake found on a shard may be left from before the proxy was added. */
     if (is_sharded)
         store->recovery.period_ms = 0;
     else if (store->recovery.period_ms == 0)
@@ -98,10 +100,12 @@ static void on_state(void *arg, int result, const char *detail)
     store->env->state(store->env->arg, result, detail);
     if (result != 0)
         return;
-    /* Refusals from before this recovery must not cut short the search during a later outage. */
+    /* The server works again, so forget when it began to refuse requests. With the old time,
+     * try-locks would give up at once in the next outage instead of looking for a server. */
     if (!store->topology->config->is_cluster)
         store->topology->ops->primary(store->topology, 0)->refusing_since_ns = 0;
-    /* The server may have restarted: reclaim at once. A cluster decides this for each node. */
+    /* The server may have restarted while it was disconnected. Renew all locks now, which restores
+     * any that it has lost. A cluster does this separately for each node. */
     if (store->recovery.period_ms > 0 && !store->topology->config->is_cluster)
         on_failover(store, 0);
     pawli_redis_releases_retry(store);

@@ -1,4 +1,5 @@
-/* Runs the Redis backend's operations on every node and combines their results. */
+/* Inspect, force-release, list, diagnose and init for Redlock. Each runs the Redis backend's
+ * operation on the nodes, and combines their results. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -33,12 +34,12 @@ struct node_request {
 
 struct query_round {
     struct pawli_quorum *quorum;
-    struct pawli_query *query; /* NULL once it has its result */
+    struct pawli_query *query; /* NULL once the result has been reported */
     struct pawli_key *lock_key;
-    struct pawli_key *gate_key; /* where an inspection finds the waiters */
+    struct pawli_key *gate_key; /* the helper lock whose queue has the waiters */
     size_t n_pending;
     struct pawli_timer timer;
-    struct pawli_tally tally; /* of the replies about the lock */
+    struct pawli_tally tally; /* counts the replies for lock_key only */
     struct {
         struct node_request lock, gate;
     } nodes[];
@@ -49,7 +50,8 @@ static uint64_t token_of(const struct pawl_lock_info *info)
     return info != NULL && info->holders_len > 0 ? info->holders[0]->token : 0;
 }
 
-/* Moves the gate's holder, unless it has the lock already, and the gate's queue to info. */
+/* Moves the waiters of a Redlock from @gate, the helper lock for which they queue, to @info. The
+ * gate's holder counts as the first waiter, unless it already holds the Redlock itself. */
 static int take_waiters(struct pawl_lock_info *info, struct pawl_lock_info *gate)
 {
     struct pawl_owner_info **waiters =
@@ -125,7 +127,9 @@ static void free_round(struct query_round *round)
     free(round);
 }
 
-/* An error from a gate is ignored: the list of waiters is advisory. */
+/* Handles one node's reply to an inspection or a force-release. Only replies about the lock itself
+ * decide the result. An error about the gate (the waiters' queue) just leaves those waiters
+ * unlisted. */
 static void on_reply(struct pawli_request *req)
 {
     const struct node_request *request = PAWLI_CONTAINER(req, struct node_request, req);
@@ -234,14 +238,16 @@ static int node_error(struct snapshot *s, size_t node, int error)
     return error;
 }
 
-/* Every held lock is on at least one node of any majority. */
+/* Lists the locks by scanning a majority of the nodes. That is enough, because a held lock is on a
+ * majority, and any two majorities share a node. */
 int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
     struct snapshot s = { .job.start = copy_state, .admin = admin };
     int error = admin->run(admin, &s.job);
     size_t n_scanned = 0;
 
-    /* Disconnected nodes wait for a second pass, because each could take a timeout. */
+    /* Scan the connected nodes first, and the disconnected ones only if still needed, because each
+     * of those can cost a timeout. */
     for (size_t i = 0; i < 2 * s.n_nodes; i++) {
         bool first_pass = i < s.n_nodes;
         size_t node = first_pass ? i : i - s.n_nodes;

@@ -31,8 +31,9 @@
     (PAWL_CAP_SHARED_OWNER | PAWL_CAP_DETACH | PAWL_CAP_EXTEND | PAWL_CAP_MIN_HOLD |               \
      PAWL_CAP_FAST_TRY)
 
-/* A node without a run id may be the same server as another one, so it counts as failed. The other
- * reasons for a rejection prove that the URL is wrong, and stop the client. */
+/* The reason for rejecting a node without a run id. It might be the same server as another node and
+ * vote twice, so it counts as one failed node. Any other reason for a rejection proves that the URL
+ * is wrong, and makes the whole store fail. */
 static const char unidentified[] =
     "it cannot be identified, because INFO is refused or has no run_id";
 
@@ -51,7 +52,9 @@ static void set_status(struct pawli_quorum *quorum, int status, const char *deta
         pawli_redlock_acquires_resume(quorum);
 }
 
-/* At startup, a majority waits briefly for the other nodes, so that they are checked too. */
+/* Derives the store's status from those of the nodes: it is usable if a majority is connected. With
+ * @wait_for_all, as at startup, it first waits briefly for nodes that are still connecting, so that
+ * a duplicate or a cluster node in the URL is detected before the first lock. */
 static void update_status(struct pawli_quorum *quorum, bool wait_for_all)
 {
     struct pawli_tally tally = { 0 };
@@ -110,8 +113,10 @@ static void on_probe_reply(struct pawli_request *req)
     voter->failing = pawli_is_error(req->reply.code);
 }
 
-/* A recovery period starts when a script notices the restart. Without this request, which changes
- * no lock, the periods of nodes that restarted while idle would all start at the next acquire. */
+/* Sends an empty renewal to a node that has reconnected. If the node has restarted, its recovery
+ * period begins only when a script notices that. Without this request, all nodes that restarted
+ * while the client was idle would begin their periods at the next acquire, and block it
+ * together. */
 static void send_recovery_probe(struct pawli_voter *voter)
 {
     if (voter->probing)
@@ -141,7 +146,9 @@ static void on_node_state(void *arg, int result, const char *detail)
     update_status(quorum, starting);
 }
 
-/* One node's reconnect does not put leases in doubt, but its clock can end a vote early. */
+/* Passes on a node's request to check all leases, but only if its clock has stepped, which can make
+ * locks expire early there. A reconnect of one node is ignored, because leases rest on a
+ * majority. */
 static void on_node_revalidate(void *arg, const char *doubt, int64_t clock_step_ms)
 {
     const struct pawli_store_env *env = ((struct pawli_voter *)arg)->quorum->env;
@@ -209,7 +216,9 @@ static int add_voter(struct pawli_quorum *quorum, struct pawli_url *url)
     rc = pawli_redis_backend.open(&node_url, &voter->env, &store);
     if (rc < 0)
         return rc;
-    memcpy(url->params, node_url.params, sizeof url->params); /* which of them were taken */
+    /* Copy back the marks of the parameters that the Redis backend has used, so that they are not
+     * reported as unknown. */
+    memcpy(url->params, node_url.params, sizeof url->params);
     voter->store = pawli_redis_store_of(store);
     quorum->base.max_lease_ms = store->max_lease_ms;
     quorum->n_voters++;
@@ -264,8 +273,9 @@ static void redlock_flush(struct pawli_store *store)
         pawli_redis_backend.flush(&quorum->voters[i].store->base);
 }
 
-/* Once a majority has replied, nobody waits for the remaining replies of a ballot. Watching the
- * sockets for them would cost a thread switch per call, so they do not count here. */
+/* Returns whether nobody is waiting for a reply. Acquires and releases that a majority has already
+ * decided do not count, even if some nodes have yet to reply: watching the sockets for those
+ * replies would cost a thread switch per call. */
 static bool redlock_is_idle(const struct pawli_store *store)
 {
     const struct pawli_quorum *quorum = pawli_quorum_of(store);
@@ -283,7 +293,8 @@ static int redlock_status(const struct pawli_store *store, const char **ret_deta
     return pawli_quorum_of(store)->status;
 }
 
-/* The outage began when the nodes that were down by then left no majority. */
+/* Describes the current outage, if any. It began at the first moment when so many of the nodes that
+ * are down now had failed that no majority was left. */
 static struct pawli_outage redlock_outage(struct pawli_store *store, const struct pawli_name *name)
 {
     const struct pawli_quorum *quorum = pawli_quorum_of(store);

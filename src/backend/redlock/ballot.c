@@ -1,19 +1,22 @@
-/* A ballot goes from VOTING through GRANTED and RELEASING to ENDED, and can skip states. These
- * invariants hold after every call, reply and timer.
+/* A ballot acquires, renews and releases one hold id on all nodes. It goes from VOTING through
+ * GRANTED and RELEASING to ENDED, and can skip states. A "write" is a request that adds the id to a
+ * node (acquire or restore), and a "removal" is one that deletes it. These invariants hold after
+ * every call, reply and timer:
  *
  * 1. A ballot is granted only if a majority of the nodes has granted its token. A renewal succeeds
  *    only if a majority has confirmed it. So two owners never rely on the lock at once.
- * 2. While it is GRANTED, a majority is marked as present, so that its release will reach them.
- *    Nothing is removed from a node before the release.
- * 3. An acquire is sent only while it is VOTING. A restore is sent only while it is GRANTED, and
- *    after a majority has confirmed the hold. So a lost or released hold is not written again.
- * 4. At most one write and one removal are in flight to each node. Each keeps the ballot allocated.
- * 5. If a write got no reply, its node stays present until it has confirmed a tombstone.
+ * 2. While a ballot is GRANTED, vote.present is set for a majority, so that the release will reach
+ *    those nodes. Nothing is removed from a node before the release.
+ * 3. An acquire is sent only in VOTING. A restore is sent only in GRANTED, after a majority has
+ *    confirmed the hold. So a lost or released hold is never written again.
+ * 4. At most one write and one removal are in flight to each node. Each has a reference to the
+ *    ballot.
+ * 5. A write without a reply may still arrive. So vote.present stays set until the node has
+ *    confirmed a tombstone, which makes it reject the id.
  * 6. The tally of the release counts a node at most once, and only after its last write has ended.
- * 7. While it is RELEASING, its timer is set, so a failed removal is retried. VOTING has no timer.
- * 8. It has its hold until it has settled and all renewals have results. Only a release that has
- * not settled can have a report due, and only such a release delays the owner's next acquire.
- */
+ * 7. In RELEASING the timer is always set, so a failed removal is retried. In VOTING it never is.
+ * 8. ballot->hold stays valid until settle() has run and all renewals have results. Only before
+ *    settle() can a release have an unreported result, or delay the owner's next acquire. */
 #include "backend/redlock/ballot.h"
 
 #include <stdbool.h>
@@ -45,8 +48,9 @@
 
 #define RELEASE_RETRY_MAX_NS (2000 * PAWLI_NS_PER_MS)
 
-/* The ballot on one node. A release is pipelined behind the write, so that a slow node is free
- * again before this client's next acquire reaches it. */
+/* The state of a ballot (one hold id) on one node. It has two requests, so that the release can be
+ * sent without waiting for the reply to the acquire. A slow node is then free again before this
+ * client's next acquire reaches it. */
 struct vote {
     struct pawli_ballot *ballot;
     struct pawli_voter *voter;
@@ -54,9 +58,12 @@ struct vote {
     struct pawli_request removal; /* release or replace */
     bool writing;
     bool releasing;
-    bool present;   /* the node may have the hold id, apart from a write in flight */
-    bool tombstone; /* a write got no reply and may still arrive */
-    bool counted;   /* in the tally of the release */
+    /* A completed request may have left the hold id on this node, so the release must go there. */
+    bool present;
+    /* A write got no reply and may still arrive, so the release must make the node reject the
+     * id. */
+    bool tombstone;
+    bool counted; /* this node is already counted in the release's tally */
     char sibling_id[PAWLI_ID_LEN + 1];
 };
 
@@ -67,16 +74,18 @@ struct pawli_ballot {
     const struct pawli_ballot_events *events;
     struct pawli_hold *hold; /* NULL after the finished event */
     enum state state;
-    unsigned refs;       /* one until ENDED, and one per request or renewal */
-    unsigned hold_users; /* renewals without a result, and one until the release has settled */
+    unsigned refs; /* one until ENDED, and one per request or renewal */
+    /* The number of reasons to keep `hold`: one for each renewal without a result, and one until
+     * settle() has run. */
+    unsigned hold_users;
     bool settled;
-    bool must_report; /* the released event is still due */
+    bool must_report; /* the result of the release has yet to be reported */
     struct pawli_list link;
     struct pawli_map_node granted_node;
     struct pawli_map_node releasing_node;
     int64_t released_ns; /* when the release began; 0 unless it is in quorum->releasing */
     struct pawli_timer timer;
-    struct pawli_tally tally; /* of the release */
+    struct pawli_tally tally; /* the nodes' replies to the release */
 
     struct pawli_key *key;
     char *owner;
@@ -87,7 +96,7 @@ struct pawli_ballot {
     int64_t min_hold_ms;
     int64_t sent_ns;
     size_t n_votes;      /* replies to the acquire, without errors */
-    int64_t majority_ns; /* when they became a majority, or 0 */
+    int64_t majority_ns; /* when a majority had replied to the acquire, or 0 */
     int64_t give_up_ns;
     int64_t retry_ns;
     struct vote votes[];
@@ -95,11 +104,13 @@ struct pawli_ballot {
 
 struct renewal_round {
     struct pawli_ballot *ballot;
-    struct pawli_renewal *renewal; /* NULL once it has its result, and for a verification */
+    /* NULL once the result has been reported, or if the round only looks for nodes that lack the
+     * hold. */
+    struct pawli_renewal *renewal;
     int result_if_released;
     bool confirmed;
     unsigned missing; /* bit set of the nodes that lack the hold */
-    char holds[PAWLI_ID_LEN + sizeof ":0:2147483647 "]; /* see pawli_hold_args */
+    char holds[PAWLI_ID_LEN + sizeof ":0:2147483647 "]; /* the id and re-entry count */
     struct pawli_grant grant;
     struct pawli_tally tally;
     struct renewal_request {
@@ -135,7 +146,8 @@ static void check_vote(const struct vote *vote)
     PAWL_INVARIANT(6, !(vote->counted && vote->writing));
 }
 
-/* The rules about what may be sent or reported are checked where that happens. */
+/* Asserts the invariants at the top of this file that concern the ballot's state. Those about
+ * sending a request or reporting a result are asserted where that happens. */
 static void check_invariants(const struct pawli_ballot *ballot)
 {
     size_t n_present = 0, n_counted = 0, n_requests = 0;
@@ -190,7 +202,8 @@ static void stop_awaiting_release(struct pawli_ballot *ballot)
     ballot->must_report = false;
 }
 
-/* Lets the hold finish, so that closing the client does not wait for a failed minority. */
+/* Stops using the caller's hold for the release, which may continue in the background. Closing the
+ * client waits for all holds, and must not wait for retries to a minority of failed nodes. */
 static void settle(struct pawli_ballot *ballot)
 {
     if (ballot->settled)
@@ -293,7 +306,8 @@ void pawli_ballot_acquire(struct pawli_ballot *ballot, unsigned action, uint64_t
     check_invariants(ballot);
 }
 
-/* Limits a grant to what one more node has confirmed. */
+/* Lowers the TTL, hold count and lifetime of @grant to those in one node's reply, so that the
+ * client relies only on what every granting node has confirmed. */
 static void limit_grant(struct pawli_grant *grant, const struct pawli_reply *reply)
 {
     if (reply->ttl_ms < grant->ttl_ms)
@@ -335,6 +349,8 @@ int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token, bool unanim
 
 /* ---- Renew and restore ---- */
 
+/* Writes the hold to the nodes that lack it, for example after a restart. A majority must have just
+ * confirmed the hold. */
 static void restore_missing(struct renewal_round *round)
 {
     struct pawli_ballot *ballot = round->ballot;
@@ -404,7 +420,8 @@ static void on_renewal_reply(struct pawli_request *req)
     }
 }
 
-/* Without a renewal, the round only finds the nodes that lack the hold. */
+/* If @renewal is NULL, the lease is not extended. The call then only finds the nodes that lack the
+ * hold, and restores it there. */
 int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal,
                        int result_if_released)
 {
@@ -440,7 +457,8 @@ int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewa
 
 /* ---- Release ---- */
 
-/* Returns another hold of the same lease, or NULL. */
+/* Returns a sibling of @ballot, or NULL: another granted ballot of this client with the same lock,
+ * owner and token. Siblings result from re-entry, and share one lease. */
 static struct pawli_ballot *find_sibling(const struct pawli_ballot *ballot)
 {
     struct pawli_map_node *node = pawli_map_first(&ballot->quorum->granted, ballot->token);
@@ -463,8 +481,9 @@ static void count_release(struct vote *vote, int code, int hold_count)
     vote->counted = true;
 }
 
-/* Reports the release when a majority agrees on its result. Without agreement, it is enough that a
- * majority no longer has the hold, once the other nodes are overdue. May end the ballot. */
+/* Reports the result of a release once a majority of the nodes agrees on it. If the replies differ,
+ * it is enough that a majority no longer has the hold, once the other nodes have replied or are
+ * @overdue. Ends the ballot, which may free it, when no node is left to clean up. */
 static void check_release(struct pawli_ballot *ballot, bool overdue)
 {
     const struct pawli_quorum *quorum = ballot->quorum;
@@ -507,15 +526,17 @@ static void on_release_reply(struct pawli_request *req)
     vote->voter->n_ballot_requests--;
     if (pawli_is_error(code) && ballot->must_report)
         ballot->hold->events->release_failed(ballot->hold, code, req->reply.detail);
-    /* If a write is still in flight, it was resent and runs after this release, so the node may get
-     * the hold again. The write's reply then starts another release. */
+    /* If the acquire or restore is still in flight, it was resent and runs after this release, so
+     * the node may get the hold again. Do not count the release then: the reply to that write
+     * starts another one. */
     if (!pawli_is_error(code) && !vote->writing) {
         bool replaced = req->op == PAWLI_OP_VOTE;
         bool replace_failed = replaced && code != 0;
         bool lacks_tombstone = vote->tombstone && (replaced || !req->release.tombstone);
 
-        /* A replace that fails says only that this node lacks the hold. The sibling still counts as
-         * a hold that is left: its next renewal finds out whether it is lost too. */
+        /* If replacing this hold with the owner's other hold has failed, that shows only that the
+         * node lacks this one. Still report one remaining hold. Its next renewal finds out whether
+         * it is also lost. */
         count_release(vote, code == PAWL_ENOTHELD ? code : 0,
                       replace_failed ? 1 : req->reply.count);
         vote->present = lacks_tombstone || replace_failed;
@@ -536,8 +557,10 @@ static void send_release(struct vote *vote)
         count_release(vote, PAWL_ENOTHELD, find_sibling(ballot) != NULL);
         return;
     }
-    /* The holds of a lease share one deadline, but may be on different majorities. That deadline
-     * may rely on this node, so the record must stay even if the sibling never reached it. */
+    /* After a re-entry, the owner's holds share one lease, but may be stored on different
+     * majorities. The lease may depend on this node even if the remaining hold (the sibling) never
+     * reached it. So if there is a sibling, replace this hold with it instead of freeing the lock
+     * here. */
     sibling = vote->counted ? NULL : find_sibling(ballot);
     vote->removal = request_for(ballot, PAWLI_VOTE_REPLACE, on_release_reply);
     if (sibling != NULL) {
@@ -585,8 +608,8 @@ void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
     check_release(ballot, false);
 }
 
-/* Releasing a hold normally hands its records to a sibling of the same lease. A detached hold
- * belongs to no lease of this client, and its ballot has no token, so none is found. */
+/* This client does not know which nodes have the detached hold, so the release goes to all of them.
+ * The ballot has no token, so find_sibling() finds no other hold to store in its place. */
 void pawli_ballot_release_detached(struct pawli_ballot *ballot)
 {
     for (size_t i = 0; i < ballot->quorum->n_voters; i++)

@@ -1,5 +1,6 @@
-/* A ballot is one hold id on all nodes: an attempt to acquire and, if a majority grants it, the
- * hold itself. It outlives its caller for as long as a slow node may still have the id. */
+/* A ballot is one attempt to acquire a Redlock, with one hold id on all nodes. If a majority grants
+ * it, the same ballot goes on to renew and release the lock. It can outlive the caller's hold,
+ * because it keeps trying to remove the id from slow nodes. */
 #ifndef PAWLI_REDLOCK_BALLOT_H
 #define PAWLI_REDLOCK_BALLOT_H
 
@@ -16,35 +17,42 @@ struct pawli_ballot_events {
     /* A node replied to the acquire. */
     void (*voted)(struct pawli_hold *hold, const struct pawli_voter *voter,
                   const struct pawli_reply *reply);
-    /* The ballot no longer uses the hold. */
+    /* The ballot will not access @hold again, so the caller may drop the reference that it kept. */
     void (*finished)(struct pawli_hold *hold);
 };
 
-/* Copies the hold's current id. Returns NULL if there is no memory. */
+/* Creates a ballot (one attempt on all nodes) with a copy of the hold's current id. Sends nothing
+ * yet. Returns NULL if out of memory. */
 struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_hold *hold,
                                       const struct pawli_ballot_events *events);
-/* Call this once. action is PAWLI_VOTE_ACQUIRE, _YIELD or _CONTEND. */
+/* Sends the acquire to all nodes, proposing the fencing token @token. Call it once per ballot.
+ * @action is PAWLI_VOTE_ACQUIRE, _YIELD or _CONTEND: see lua/vote.lua. */
 void pawli_ballot_acquire(struct pawli_ballot *ballot, unsigned action, uint64_t token);
 
-/* Returns what all nodes that granted this token have confirmed. */
+/* Combines the replies of the nodes that have granted @token into one grant, with the lowest TTL,
+ * lifetime and hold count among them. */
 struct pawli_grant pawli_ballot_grant(const struct pawli_ballot *ballot, uint64_t token);
-/* Ends the voting with a grant. Returns 0 or PAWL_ENOMEM. */
+/* Marks the lock as held, after a majority has granted @token. Unless the replies so far were
+ * @unanimous, the ballot soon copies the hold to the other nodes. Returns 0 or PAWL_ENOMEM. */
 int pawli_ballot_accept(struct pawli_ballot *ballot, uint64_t token, bool unanimous);
 
-/* Renews an accepted ballot on a majority, and then restores it on the nodes that lack it. If the
- * ballot's own release overtakes the request, the result is result_if_released. */
+/* Renews the lock on all nodes. Once a majority has confirmed it, restores it on the nodes that
+ * lack it. If the renewal fails because this ballot was released meanwhile, it completes with
+ * @result_if_released. Returns 0 or PAWL_ENOMEM. */
 int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewal,
                        int result_if_released);
 
-/* Call one of these last. A release is retried on each node until give_up_ns. That of an
- * accepted ballot is reported through the hold's own events. */
+/* Removes the hold id from all nodes, retrying until @give_up_ns. If the ballot was accepted, the
+ * result is reported through the hold's events. The caller must not use the ballot afterwards. */
 void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns);
+/* Ends the ballot without changing the nodes. The caller must not use it afterwards. */
 void pawli_ballot_detach(struct pawli_ballot *ballot);
-/* Instead of all other calls: releases the id once on every node, and reports the result. */
+/* Releases a hold that was acquired earlier and detached, perhaps by another process. Tries each
+ * node once, and reports the result. This must be the only call on a new ballot. */
 void pawli_ballot_release_detached(struct pawli_ballot *ballot);
 
-/* Tests whether a release with the hold's name and owner began by before_ns, and has no result yet.
- */
+/* Returns whether this client is still releasing the same lock for the same owner as @hold. Only
+ * releases that began at or before @before_ns count. */
 bool pawli_ballots_are_releasing(const struct pawli_quorum *quorum, const struct pawli_hold *hold,
                                  int64_t before_ns);
 /* Restores holds and retries releases, after a node has connected. */

@@ -1,7 +1,9 @@
-/* Decides when to start a ballot and what to report. Each attempt has a new hold id and token.
+/* The Redlock acquire: decides when to start an attempt on all nodes (a ballot), and which result
+ * to report. Each attempt has a new hold id and token.
  *
- * A gate orders the waiters. It is an ordinary queued lock on one node, and only its holder polls
- * the nodes. Losing it, or granting it twice, costs fairness but not safety. */
+ * If all waiters polled the nodes, they would split the votes and be served in random order. So
+ * they first queue for the gate, an ordinary Redis lock on one node, and only its holder polls
+ * frequently. Losing the gate, or granting it twice, costs fairness but not safety. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -34,23 +36,27 @@
 
 #define POLL_MIN_MS 1
 #define POLL_MAX_MS 50
-/* A queued waiter also tries this often, so that a broken gate cannot block it. */
+/* A waiter that is queued for the gate (the helper lock that orders the waiters) still tries the
+ * Redlock at this interval, so that a broken gate cannot block it forever. */
 #define QUEUED_POLL_NS (1000 * PAWLI_NS_PER_MS)
-/* A try-lock repeats a split vote this often. Otherwise all contenders could report PAWL_EBUSY. */
+/* How often a try-lock retries if the votes are split and nobody has a majority. Without retries,
+ * all competing clients could report PAWL_EBUSY for a lock that nobody holds. */
 #define SPLIT_RETRIES 8
 #define TOKEN_INCREMENT_MAX 65536
-/* A handoff already grants this lease, so the gate needs no confirmation. */
+/* The lease of the gate, the helper lock that orders the waiters. It equals the short TTL that a
+ * Redis handoff grants anyway, so a waiter needs no extra round trip to confirm the gate. */
 #define GATE_LEASE_NS (PAWLI_PROVISIONAL_MS * PAWLI_NS_PER_MS)
 
-/* Belongs to the node's store, which may still need it after the waiter has finished. */
+/* One waiter's hold of the gate, the helper lock on one node that orders a Redlock's waiters. It is
+ * allocated separately, because that node may still be releasing it after the waiter is gone. */
 struct gate {
     struct pawli_redis_hold lock;
     struct pawli_voter *voter;
-    struct hold *waiter; /* NULL after it has left */
+    struct hold *waiter; /* NULL once the waiter has left the gate */
     bool was_busy;       /* another waiter was ahead */
-    int64_t renew_ns;    /* PAWLI_NEVER while a renewal is in flight */
+    int64_t renew_ns;    /* when to renew next; PAWLI_NEVER during a renewal */
     struct pawli_renewal renewal;
-    struct pawli_list holds; /* only its own */
+    struct pawli_list holds; /* for `renewal`: a list that contains only `lock` */
     char owner[];
 };
 
@@ -60,9 +66,11 @@ struct hold {
     struct pawli_list link;      /* in quorum->acquiring */
     unsigned refs;               /* one while acquiring, and one per ballot */
     struct pawli_ballot *ballot; /* the attempt in flight or the grant; otherwise NULL */
-    struct pawli_tally tally;    /* of that attempt */
+    struct pawli_tally tally;    /* the nodes' replies to the current attempt */
     enum { GATE_NONE, GATE_QUEUED, GATE_HELD, GATE_FAILED } gate_state;
-    struct gate *gate; /* if queued or held; kept until the release, which wakes the next waiter */
+    /* The helper lock that orders the waiters, while it is queued for or held. It is kept until the
+     * Redlock is released, so that its handoff wakes the next waiter at the right time. */
+    struct gate *gate;
 
     struct pawli_timer timer;
     struct pawli_backoff poll_backoff;
@@ -70,14 +78,17 @@ struct hold {
     int64_t began_ns;      /* when the acquire reached this backend */
     int64_t attempt_ns;    /* when the last attempt started; 0 before the first */
     int64_t round_trip_ns; /* of the last attempt that found the lock busy */
+    /* How long to wait for the remaining nodes when a majority has replied but does not agree. */
     int64_t straggler_wait_ns;
-    unsigned n_busy;         /* attempts that found the lock busy */
-    bool confirmed_busy;     /* one of them would have ended a try */
-    unsigned n_splits;       /* of those, the split votes */
-    unsigned action;         /* of the last attempt */
-    const char *busy_detail; /* of the last vote that found the lock busy */
+    unsigned n_busy; /* attempts that found the lock busy */
+    /* An attempt has found the lock busy in a way that would make a try-lock give up. Yielding a
+     * free lock to other waiters does not count, nor do the first split votes. */
+    bool confirmed_busy;
+    unsigned n_splits;       /* attempts in which nobody had a majority */
+    unsigned action;         /* the PAWLI_VOTE_* of the last attempt */
+    const char *busy_detail; /* explains the last busy reply, or is NULL */
     uint64_t token_increment;
-    int error; /* of the last attempt; 0 if it found the lock busy */
+    int error; /* the last attempt's error; 0 if it found the lock busy */
     int64_t error_ns;
     char detail[PAWLI_REDIS_DETAIL];
 };
@@ -97,7 +108,8 @@ static int64_t timeout_ns(const struct hold *hold)
         false);
 }
 
-/* Past its wait timeout, a waiter that goes on acts as a try. */
+/* Returns whether the acquire must not queue: it is a try-lock, or its wait timeout has passed and
+ * it is only finishing the attempt that a try-lock would get. */
 static bool is_try(const struct hold *hold)
 {
     return hold->base.try_once || pawli_boot_ns() >= hold->base.deadline_ns;
@@ -128,7 +140,9 @@ static void on_gate_busy(struct pawli_hold *lock)
     gate_of(lock)->was_busy = true;
 }
 
-/* If the gate has failed, its waiter polls without it. */
+/* Called when the acquire of the gate, the helper lock that orders the waiters, has a result. The
+ * waiter now starts to poll the Redlock. It does so even after an error, because the gate only
+ * provides fairness. */
 static void on_gate_acquired(struct pawli_hold *lock, int result, const struct pawli_grant *grant,
                              const char *detail)
 {
@@ -137,9 +151,9 @@ static void on_gate_acquired(struct pawli_hold *lock, int result, const struct p
     (void)detail;
     if (hold == NULL)
         return;
-    /* A waiter that has reached the front has finished queueing, so its wait timeout does not cut
-     * off its next attempt. On slow nodes, each waiter could otherwise reach the front just too
-     * late, and none would be served. */
+    /* A waiter that has reached the front of the queue gets one full attempt, even past its wait
+     * timeout. With slow nodes, every waiter could otherwise reach the front just before its
+     * timeout, and none would get the lock. */
     if (result == 0 && hold->gate->was_busy)
         hold->confirmed_busy = false;
     hold->gate_state = result == 0 ? GATE_HELD : GATE_FAILED;
@@ -163,14 +177,15 @@ static const struct pawli_hold_events gate_events = {
     .finished = free_gate,
 };
 
-/* Every handoff waits for the node that has the queue. If that node is slow, so is the lock,
- * although the other nodes are a majority. */
+/* Returns whether a node is fit to keep the waiters' queue (the gate). Every handoff goes through
+ * that one node, so a slow one would slow the lock down even if a majority is fast. */
 static bool is_healthy(const struct pawli_voter *voter)
 {
     return pawli_node_is_up(pawli_voter_node(voter)) && !voter->failing && !pawli_voter_lags(voter);
 }
 
-/* Returns the first healthy node in an order that depends on the name, or NULL. */
+/* Chooses the node on which a lock's waiters queue: the first healthy one, starting from a hash of
+ * the name so that all clients choose alike. Returns NULL if no node is healthy. */
 static struct pawli_voter *choose_gate_node(const struct hold *hold)
 {
     uint64_t first = hold->base.name->hash;
@@ -184,8 +199,9 @@ static struct pawli_voter *choose_gate_node(const struct hold *hold)
     return NULL;
 }
 
-/* Joins the gate's queue. If that is not possible, the waiter polls without it, and its next busy
- * attempt calls this again. */
+/* Joins the queue of the gate, the helper lock that orders the waiters. If no node is healthy or
+ * memory runs out, the waiter polls the Redlock directly, and tries to join after its next busy
+ * attempt. */
 static void enter_gate(struct hold *hold)
 {
     struct pawli_voter *voter = choose_gate_node(hold);
@@ -216,7 +232,8 @@ static void enter_gate(struct hold *hold)
     hold->gate_state = GATE_QUEUED;
 }
 
-/* A waiter that has lost the gate keeps polling, so the result does not matter. */
+/* Schedules the next renewal of the gate. The result is ignored: the gate only orders the waiters,
+ * so a waiter that has lost it can safely keep polling the Redlock. */
 static void on_gate_renewed(struct pawli_renewal *renewal, int result, int64_t sent_ns,
                             int64_t ttl_ms, const char *detail)
 {
@@ -238,7 +255,8 @@ static void renew_gate(struct gate *gate, int64_t now)
         gate->renew_ns = PAWLI_NEVER;
 }
 
-/* Leaves the queue, or passes the turn on. */
+/* Cancels the wait for the gate, or releases the gate so that the next waiter can try the
+ * Redlock. */
 static void leave_gate(struct hold *hold)
 {
     struct gate *gate = hold->gate;
@@ -301,8 +319,10 @@ static void on_error(struct hold *hold, int error, const char *detail)
         complete_acquire(hold, error, NULL);
 }
 
-/* A split vote is repeated by a try too. And a busy reply without the holder's token may only mean
- * that a waiter has left a free lock to those ahead of it, which a try does not do. */
+/* Handles an attempt that did not get the lock: reports PAWL_EBUSY, or schedules the next attempt.
+ * Two cases do not prove that the lock is held, and are retried even after the wait timeout. One is
+ * a @split vote, up to SPLIT_RETRIES times. The other is a PAWLI_VOTE_YIELD attempt with a
+ * @holder_token of 0, where the nodes may only be keeping a free lock for earlier waiters. */
 static void on_busy(struct hold *hold, bool split, uint64_t holder_token)
 {
     int64_t probe_in_ns =
@@ -397,14 +417,17 @@ static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
 
 /* ---- Attempts ---- */
 
-/* Only a waiter that met a competitor marks the lock as contended. The mark sends newcomers to the
- * gate, and it would never expire if those who found the gate free renewed it. */
+/* Returns the PAWLI_VOTE_* action for the next attempt. CONTEND marks the lock as contended, which
+ * makes new acquires queue instead of overtaking the waiters. Only a waiter that has really met a
+ * competitor sets the mark. If those that found the queue empty renewed it, it would never
+ * expire. */
 static unsigned next_action(const struct hold *hold)
 {
     if (hold->base.try_once)
         return PAWLI_VOTE_ACQUIRE;
-    /* The waiters ahead may be stuck while the lock is free. A waiter that has only ever yielded to
-     * them would time out where a try succeeds, so its last attempt is that of a try. */
+    /* The waiters ahead may be stuck while the lock is free. A waiter that always yielded to them
+     * would time out although a try-lock would succeed. So shortly before its timeout, it takes a
+     * free lock regardless of the queue. */
     if (hold->n_busy > 0 && !hold->confirmed_busy &&
         hold->attempt_ns >= hold->base.deadline_ns - PAWLI_PROBE_NS)
         return PAWLI_VOTE_ACQUIRE;
@@ -414,8 +437,9 @@ static unsigned next_action(const struct hold *hold)
                                                                             : PAWLI_VOTE_ACQUIRE;
 }
 
-/* A release that is resent runs after the requests that were sent behind it. An acquire by the same
- * owner would then re-enter the grant that the application has just freed. */
+/* Returns whether the acquire must wait for an earlier release of the same lock and owner. If that
+ * release has to be resent, the acquire could overtake it, and re-enter the grant that the
+ * application has just released. */
 static bool follows_release(const struct hold *hold)
 {
     return pawli_ballots_are_releasing(hold->quorum, &hold->base, hold->began_ns);
@@ -482,8 +506,9 @@ static void on_timer(struct pawli_timer *timer)
     } else if (hold->ballot == NULL) {
         start_attempt(hold);
     } else {
-        /* A majority has replied without deciding, and the other nodes are overdue. They may be
-         * distant instead of frozen, so the next attempt waits longer for them. */
+        /* A majority has replied but does not agree, and the remaining nodes are overdue. Give up
+         * this attempt. Those nodes may just be far away, so the next attempt waits longer for
+         * them. */
         hold->straggler_wait_ns += PAWLI_STRAGGLER_NS / 4;
         on_no_majority(hold);
     }
@@ -528,7 +553,8 @@ void pawli_redlock_detach(struct pawli_store *store, struct pawli_hold *base)
     pawli_ballot_detach(hold_of(base)->ballot);
 }
 
-/* A lost lock may remain on a minority, so it is released like any other. */
+/* Releases the lock on the nodes even if it is @lost, because a minority of them may still have
+ * it. */
 void pawli_redlock_release(struct pawli_store *store, struct pawli_hold *base, int lost,
                            int64_t expiry_ns)
 {

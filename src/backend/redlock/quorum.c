@@ -1,3 +1,4 @@
+/* Counts the replies of the Redlock nodes, detects slow nodes, and chooses fencing tokens. */
 #include "backend/redlock/quorum.h"
 
 #include <stdbool.h>
@@ -17,10 +18,11 @@
 #include "platform/platform.h"
 #include "util/map.h"
 
-/* A vote is late if it takes this much longer than one and a half round trips of the majority. */
+/* A node's reply is late if it takes longer than 1.5 times the majority's round trip, plus this
+ * allowance for jitter. */
 #define JITTER_NS PAWLI_NS_PER_MS
-/* A node lags once its late votes add up to this time, which a short delay on a busy machine does
- * not reach. */
+/* A node counts as slow once the delays of its late replies add up to this time. The limit is high
+ * enough that one short stall on a busy machine does not reach it. */
 #define LAG_LIMIT_NS (250 * PAWLI_NS_PER_MS)
 
 void pawli_voter_record_vote(struct pawli_voter *voter, int64_t sent_ns, int64_t majority_ns)
@@ -30,7 +32,7 @@ void pawli_voter_record_vote(struct pawli_voter *voter, int64_t sent_ns, int64_t
 
     if (majority_ns == 0 || now_ns <= due_ns)
         voter->lag_ns -= voter->lag_ns / 4;
-    else /* one delay counts once, however many votes were in flight */
+    else /* count a stall only once, however many replies it has delayed */
         voter->lag_ns += now_ns - MAX(majority_ns, voter->voted_ns);
     voter->lag_ns = MIN(voter->lag_ns, 4 * LAG_LIMIT_NS);
     voter->voted_ns = now_ns;
@@ -47,14 +49,16 @@ bool pawli_voter_lags(const struct pawli_voter *voter)
     int64_t much_faster_ns = (reply_time_ns(voter) - LAG_LIMIT_NS) / 2;
     size_t n_much_faster = 0;
 
-    /* A node that hangs sends no votes, so its lag_ns does not grow. */
+    /* lag_ns grows only when a reply arrives, so it misses a node that hangs. Detect that case by
+     * counting the nodes whose current reply time is much shorter. */
     for (size_t i = 0; i < quorum->n_voters && much_faster_ns > 0; i++)
         n_much_faster += reply_time_ns(&quorum->voters[i]) < much_faster_ns;
     return voter->lag_ns >= LAG_LIMIT_NS || n_much_faster >= quorum->majority;
 }
 
-/* Nodes can fail in different ways. A permanent error of one misconfigured node would end a wait
- * that the other nodes could still serve, so temporary errors take precedence. */
+/* Ranks the errors of different nodes; the highest rank is reported. Temporary errors rank above
+ * permanent ones, because the permanent error of one misconfigured node would end a wait that the
+ * other nodes could still serve. */
 static int error_rank(int code)
 {
     switch (pawl_result_class(code)) {

@@ -22,7 +22,8 @@
 
 #define PAWLI_QUORUM_MAX PAWLI_URL_ENDPOINTS_MAX
 
-/* Once a majority has replied, the other nodes get this long, in case their replies matter. */
+/* Once a majority has replied, how long to wait for the remaining nodes if their replies could
+ * still change the result. */
 #define PAWLI_STRAGGLER_NS (100 * PAWLI_NS_PER_MS)
 
 /* One independent server, reached through a standalone Redis store. */
@@ -30,9 +31,14 @@ struct pawli_voter {
     struct pawli_quorum *quorum;
     struct pawli_store_env env;
     struct pawli_redis_store *store;
-    const char *rejected; /* why the server must not be in the URL, or NULL */
-    bool failing;         /* its last reply to an acquire was an error */
-    int64_t lag_ns;       /* these two: see pawli_voter_record_vote() */
+    /* Why this server's votes do not count, for example because it is the same server as another
+     * node. NULL if they count. */
+    const char *rejected;
+    bool failing; /* its last reply to an acquire was an error */
+    /* The accumulated time by which this node's replies came later than the majority's. Each
+     * punctual reply reduces it. */
+    int64_t lag_ns;
+    /* When this node last replied to an acquire. */
     int64_t voted_ns;
     size_t n_ballot_requests; /* writes and releases in flight */
     bool probing;
@@ -44,24 +50,25 @@ struct pawli_quorum {
     const struct pawli_store_env *env;
     struct pawli_loop *loop;
     size_t n_voters;
-    size_t majority; /* of the configured nodes, reachable or not */
+    size_t majority; /* more than half of all nodes, reachable or not */
     struct pawli_voter voters[PAWLI_QUORUM_MAX];
 
-    int status; /* as the backend's status function returns it */
+    int status; /* 0 if usable, PAWLI_CONNECTING, or an error */
     char detail[PAWLI_REDIS_DETAIL];
     struct pawli_timer startup_timer;
     size_t n_unreported_releases; /* releases that have no result yet */
     bool closing;
     struct pawli_key *probe_key;
 
-    uint64_t last_token;         /* the highest that this client has proposed or seen */
-    struct pawli_list acquiring; /* holds */
+    uint64_t last_token;         /* the highest token that this client has proposed or seen */
+    struct pawli_list acquiring; /* the holds whose acquire is in progress */
     struct pawli_list ballots;
-    struct pawli_map granted;   /* ballots, by token */
+    struct pawli_map granted;   /* the ballots that hold a lock, by token */
     struct pawli_map releasing; /* ballots whose release has no result yet, by name and owner */
 };
 
-/* Replies agree if they have the same code and value. */
+/* One distinct reply, and the number of nodes that gave it. Two replies are the same if their code
+ * and their value, such as a token, are equal. */
 struct pawli_outcome {
     int code;
     uint64_t value;
@@ -88,22 +95,23 @@ static inline struct pawli_node *pawli_voter_node(const struct pawli_voter *vote
     return voter->store->topology->ops->primary(voter->store->topology, 0);
 }
 
-/* Records that a node has replied to an acquire that was sent at sent_ns. majority_ns is when a
- * majority had replied to it, or 0 if that has not happened yet. */
+/* Updates a node's lag after it has replied to an acquire that was sent at @sent_ns. @majority_ns
+ * is when a majority had replied to that acquire, or 0 if that has not happened yet. */
 void pawli_voter_record_vote(struct pawli_voter *voter, int64_t sent_ns, int64_t majority_ns);
 /* Whether the node keeps replying later than a majority does, or has stopped replying. */
 bool pawli_voter_lags(const struct pawli_voter *voter);
 
-/* Counts a node's reply, at most once per node. Returns true if a majority has now given this
- * reply. Errors, and all replies of a rejected node, never form a majority. */
+/* Adds a node's reply to the tally. Call it at most once per node. Returns true if this reply
+ * completes a majority of equal replies. Errors never form a majority, and any reply of a node with
+ * voter->rejected counts as an error. */
 bool pawli_tally_add(struct pawli_tally *tally, const struct pawli_voter *voter, int code,
                      uint64_t value, const char *detail);
 /* Returns the number of replies with this code. */
 size_t pawli_tally_count(const struct pawli_tally *tally, int code);
-/* Returns the most frequent reply with this code, which has no votes if there was none. */
+/* Returns the most frequent reply with this code. Its `votes` is 0 if no node sent the code. */
 struct pawli_outcome pawli_tally_most_common(const struct pawli_tally *tally, int code);
 
-/* True if the other nodes are too few for a majority. */
+/* Returns whether a majority is impossible without @n_nodes of the nodes. */
 static inline bool pawli_quorum_blocked_by(const struct pawli_quorum *quorum, size_t n_nodes)
 {
     return quorum->n_voters - n_nodes < quorum->majority;
@@ -113,10 +121,11 @@ static inline bool pawli_quorum_blocked_by(const struct pawli_quorum *quorum, si
  * is higher, plus increment. Returns 0 until a majority of the clocks is known. */
 uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment);
 
-/* Returns the name of a lock's gate (see hold.c), or NULL if there is no memory. */
+/* Returns the name of a lock's gate: the helper lock on one node for which its waiters queue (see
+ * hold.c). Returns NULL if out of memory. */
 struct pawli_name *pawli_gate_name(const struct pawli_name *lock_name);
 
-/* hold.c: see struct pawli_backend. */
+/* ---- hold.c. Functions without a comment implement struct pawli_backend. ---- */
 extern const size_t pawli_redlock_hold_size;
 int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base);
 void pawli_redlock_cancel(struct pawli_store *store, struct pawli_hold *base, int result);
@@ -131,7 +140,7 @@ void pawli_redlock_acquires_resume(struct pawli_quorum *quorum);
 /* Fails all acquires. Call it before closing the nodes. */
 void pawli_redlock_acquires_close(struct pawli_quorum *quorum);
 
-/* admin.c: see struct pawli_backend. */
+/* ---- admin.c. These functions implement struct pawli_backend. ---- */
 int pawli_redlock_query(struct pawli_store *store, struct pawli_query *query);
 int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan);
 int pawli_redlock_diagnose(struct pawli_admin *admin, struct pawli_report *report);

@@ -1,4 +1,5 @@
-/* The blocking functions of the Redis backend, and the session through which they send commands. */
+/* The administrative functions of the Redis backend (list, diagnose and init), and the session
+ * through which they send commands. All of them block the calling thread. */
 #ifndef PAWLI_REDIS_ADMIN_ADMIN_H
 #define PAWLI_REDIS_ADMIN_ADMIN_H
 
@@ -15,35 +16,42 @@
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 
-/* Clocks that differ by more get a warning. The switchover proof has the same limit. */
+/* The diagnosis warns if two clocks differ by more than this. It equals MAX_CLOCK_LEAD_US in
+ * switchover_rules.lua, above which a planned failover needs the whole recovery period. */
 #define PAWLI_MAX_CLOCK_SKEW_MS 1000
 
-/* See struct pawli_backend. */
+/* These implement list, diagnose and init of struct pawli_backend. */
 int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan);
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report);
 int pawli_redis_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);
 
-/* Visits the primaries in turn, and sends one request at a time. Starts as zero except for admin.
- */
+/* Lets the caller's thread visit each primary, and send it blocking requests through the event
+ * loop. To initialize a session, set `admin` and zero the rest. */
 struct pawli_session {
     struct pawli_admin *admin;
-    int error; /* The first one on this primary. Later requests are not sent. */
+    /* The first error on the current primary, or 0. Once it is set, further requests to that
+     * primary are skipped. */
+    int error;
 
-    /* The current primary, as of its latest reply. */
+    /* A copy of what the client knows about the current primary, updated after each reply. */
     char address[280];
     uint16_t first_slot;
     int64_t replica_acks;
     int64_t recovery_period_ms;
-    bool follows_store;       /* The URL has no recovery_period. */
-    int64_t marker_period_ms; /* Of other clients, when this one connected; otherwise 0. */
+    bool follows_store; /* The URL has no recovery_period. */
+    /* The recovery period of other clients, as found on the server when this client connected, or
+     * 0. */
+    int64_t marker_period_ms;
     struct pawli_tenure tenure;
-    bool is_sharded; /* It is a sharding proxy. */
+    bool is_sharded; /* The server is a proxy in front of several shards. */
     bool enforces_slots;
-    const char *recovery_obstacle; /* See pawli_node_recovery_obstacle(). */
+    const char *recovery_obstacle; /* Why recovery_period cannot work here, or NULL. */
     const char *acks_obstacle;
 
-    size_t n_visited;    /* Including the current primary. */
-    unsigned generation; /* Of the topology. If it changes, a primary could be skipped. */
+    size_t n_visited; /* The number of primaries so far, including the current one. */
+    /* The topology's generation when the session began. If the set of primaries changes, requests
+     * fail, because the session could otherwise skip a primary. */
+    unsigned generation;
     struct pawli_job job;
     struct pawli_redis_store *store; /* Valid only during the job. */
     struct pawli_refresh refresh;
@@ -80,10 +88,11 @@ void pawli_session_send_each(struct pawli_session *session, const char *command,
 
 #define PAWLI_SHARDS_MAX 256
 
-/* Visits the shards behind a proxy. Starts as zero. */
+/* An iterator over the shards behind a proxy, for pawli_session_next_shard(). Initialize it to
+ * zero. */
 struct pawli_shard_walk {
     char key[PAWL_NAME_MAX]; /* A script with this key runs on the current shard. */
-    uint16_t slot;           /* Of that key. */
+    uint16_t slot;           /* The hash slot of `key`. */
     size_t n_found;
     size_t n_probes;
     uint64_t run_id_hashes[PAWLI_SHARDS_MAX];

@@ -32,10 +32,12 @@
 #define SLOW_US 100000
 #define RECENT_RESTART_S 600
 #define ELECTION_MS 2000
-/* The values of cluster-node-timeout for which the times in recovery_rules.lua hold. */
+/* The range of cluster-node-timeout in which the timing rules of recovery_rules.lua are safe.
+ * Outside it, a replaced primary may keep granting locks for too long. */
 #define MIN_NODE_TIMEOUT_MS 4000
 #define MAX_NODE_TIMEOUT_MS 17000
-#define MAX_LAG_MS 5000 /* the default wait timeout */
+/* Replication lag from which acquires with replica_acks time out: the default wait timeout. */
+#define MAX_LAG_MS 5000
 #define LAG_STEP_MS 250
 #define MEGABYTE 1000000
 
@@ -45,9 +47,11 @@ struct server {
     char probe_key[PAWL_NAME_MAX];
     char probe_channel[PAWL_NAME_MAX];
 
-    char *info;       /* The reply to INFO ALL, with a NUL after each line. */
-    size_t info_len;  /* 0 if INFO is denied. */
-    bool is_before_7; /* 6.2.6 lets scripts write despite min-replicas-to-write; 7.0 does not. */
+    char *info;      /* The reply to INFO ALL, with a NUL after each line. */
+    size_t info_len; /* 0 if INFO is denied. */
+    /* The server is Redis 5 or 6, where scripts can write despite min-replicas-to-write (seen in
+     * 6.2.6, but not in 7.0). */
+    bool is_before_7;
     bool is_cluster;
     bool is_promoted;
     long long n_replicas;
@@ -82,7 +86,8 @@ static bool info_equals(const struct server *s, const char *prefix, const char *
     return strcmp(info_text(s, prefix), expected) == 0;
 }
 
-/* Returns "" if CONFIG is denied. Valid until the next command. */
+/* Returns the value of a server setting, or "" if CONFIG is denied. The string is valid until the
+ * next command. */
 static const char *config_get(struct server *s, const char *name)
 {
     return pawli_reply_at(SEND(s, "CONFIG", "GET", name), 1)->str;
@@ -93,14 +98,16 @@ static bool is_error(const redisReply *reply, const char *prefix)
     return reply->type == REDIS_REPLY_ERROR && strncasecmp(reply->str, prefix, strlen(prefix)) == 0;
 }
 
-/* Managed services disable commands by renaming them. */
+/* Returns whether the server has refused a command as not permitted. An unknown command counts as
+ * well, because managed services disable commands by renaming them. */
 static bool is_denied(const redisReply *reply)
 {
     return is_error(reply, "NOPERM") || is_error(reply, "ERR unknown") ||
            is_error(reply, "unsupported");
 }
 
-/* Whether pawl itself stops using an isolated primary. */
+/* Returns whether pawl stops using a primary that a network partition has isolated. That requires a
+ * recovery period, and either Cluster or Sentinel. */
 static bool survives_partitions(const struct server *s)
 {
     return s->session.recovery_period_ms > 0 && (s->is_cluster || s->session.tenure.epoch >= 0);
@@ -111,20 +118,23 @@ static bool is_production(const struct server *s)
     return (s->report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0;
 }
 
-/* A promoted server has had a failover, even if its replica is not back yet. */
+/* Returns whether the deployment can fail over. A server that was once promoted counts even without
+ * replicas, because the old primary may not have rejoined yet. */
 static bool can_fail_over(const struct server *s)
 {
     return s->n_replicas > 0 || s->is_promoted || s->session.tenure.epoch >= 0;
 }
 
-/* Some compatible servers, such as Kvrocks, have no replication ID. */
+/* Returns whether recovery_period can work on this server. It detects data loss by the replication
+ * ID, which some Redis-compatible servers, such as Kvrocks, do not have. */
 static bool can_use_recovery(const struct server *s)
 {
     return s->session.recovery_obstacle == NULL &&
            (info_equals(s, "role:", "") || !info_equals(s, "master_replid:", ""));
 }
 
-/* AOF does not make a failover safe, so the advice for a server with replicas leaves it out. */
+/* Returns the advice for a server that can lose locks. AOF is suggested only if the server cannot
+ * fail over, because it protects against a restart but not against a failover. */
 static const char *data_loss_fix(const struct server *s)
 {
     if (!can_use_recovery(s))
@@ -340,7 +350,7 @@ static void check_clients(struct server *s)
                PAWLI_DECIMAL(per_second));
 }
 
-/* Past events that would explain a lock that vanished. */
+/* Reports a recent restart and any flushes, which would explain why a lock has vanished. */
 static void check_history(struct server *s)
 {
     long long flushes =
@@ -430,7 +440,8 @@ static void report_denied(struct server *s, const char *command, enum feature fe
                N_("no permission for %s: some locks cannot be inspected"), command);
 }
 
-/* Reads the recovery marker (lua/lib/marker.lua): in a cluster, the node's first own copy. */
+/* Returns the fields replid, start and wait of the recovery marker (lua/lib/marker.lua). A cluster
+ * node has several copies; this looks for the first one with the node's own replication ID. */
 static const redisReply *read_marker(struct server *s)
 {
     char *tags = s->session.tenure.marker_tags;
@@ -446,7 +457,8 @@ static const redisReply *read_marker(struct server *s)
     return marker;
 }
 
-/* Does not write the marker, so that a check cannot start a recovery. */
+/* Warns if the server is in a recovery period, or would start one at the next acquire. It only
+ * reads the recovery marker, so that the diagnosis itself cannot start a recovery. */
 static void check_recovery_marker(struct server *s)
 {
     const struct pawli_tenure *tenure = &s->session.tenure;
@@ -462,7 +474,7 @@ static void check_recovery_marker(struct server *s)
                   (elapsed_ms < tenure->age_ms ? elapsed_ms : tenure->age_ms);
     else if (wait_ms > 0)
         wait_ms += strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000 - now_ms;
-    if (wait_ms > INT32_MAX) /* NOT_STARTED */
+    if (wait_ms > INT32_MAX) /* the start is NOT_STARTED (recovery_rules.lua) */
         REPORT(
             s, WARN, "recovering",
             N_("restore the failed nodes, or end their processes and only then run CLUSTER FORGET"),
@@ -480,7 +492,9 @@ static void check_recovery_marker(struct server *s)
                PAWLI_DECIMAL(wait_ms / 1000));
 }
 
-/* From a primary's crash to the promotion. A cluster pings a node after half the timeout. */
+/* Estimates the time from a primary's crash to the promotion of a replica. A cluster needs up to
+ * 1.5 times cluster-node-timeout to detect the crash, because its ping can be half a timeout
+ * later. */
 static long long failover_ms(struct server *s)
 {
     if (s->is_cluster)
@@ -489,7 +503,9 @@ static long long failover_ms(struct server *s)
            ELECTION_MS;
 }
 
-/* A lease is renewed after a third, and can be reclaimed only after the margin. */
+/* Checks that cluster-node-timeout is in the safe range, and that holders can outlast a failover. A
+ * lease is renewed after a third of its time, so two thirds must cover the failover plus the margin
+ * during which the new primary does not restore locks yet. */
 static void check_node_timeout(struct server *s)
 {
     long long outage_ms = failover_ms(s) + s->session.tenure.margin_ms;
@@ -574,7 +590,9 @@ static void check_recovery(struct server *s)
     check_recovery_marker(s);
 }
 
-/* The marker shows the period of the other clients. A cluster's default needs no parameter. */
+/* Warns if this client's recovery_period differs from the one that other clients have recorded on
+ * the server. A cluster is skipped, because its clients have a period even without the
+ * parameter. */
 static void check_same_period(struct server *s)
 {
     const char *fix = N_("give every client the same recovery_period");
@@ -602,7 +620,8 @@ static bool has_flag(const redisReply *flags, const char *name)
     return false;
 }
 
-/* A password for a named user protects nothing while the default user has none. */
+/* Reports a server that can be used without a password. In production this includes the user
+ * "default": a password for pawl's user protects nothing while anybody can log in as that user. */
 static void check_login(struct server *s)
 {
     const char *user = s->session.admin->options->username;
@@ -624,7 +643,9 @@ static void check_login(struct server *s)
         pawli_report_no_login(s->report);
 }
 
-/* A missing permission can be granted. For the negative number, see barrier.c. */
+/* Returns whether the server really implements WAIT, which replica_acks needs. Some proxies just
+ * echo the requested number of replicas, which "WAIT -1" exposes. NOPERM counts as implemented,
+ * because the operator can grant the permission. */
 static bool can_use_acks(struct server *s)
 {
     const redisReply *reply;
@@ -674,7 +695,8 @@ static void check_replica_acks(struct server *s)
             PAWLI_DECIMAL(acks), PAWLI_DECIMAL(connected));
 }
 
-/* Makes the write of barrier.lua, and returns its reply. */
+/* Runs barrier.lua, which makes a dummy write for WAIT to wait for. Returns its reply, which has
+ * the replication offsets. */
 static const redisReply *send_replicated_write(struct server *s)
 {
     const char *prefix = s->session.admin->options->prefix;
@@ -685,8 +707,8 @@ static const redisReply *send_replicated_write(struct server *s)
                 PAWLI_DECIMAL(s->session.replica_acks));
 }
 
-/* Waits for the replicas as the barrier does. Returns how long that took, at most MAX_LAG_MS, or -1
- * if the server refuses the commands. */
+/* Measures how long replica_acks replicas take to acknowledge a write. Returns at most MAX_LAG_MS,
+ * or -1 if the server refuses the commands. */
 static long long measure_lag_ms(struct server *s)
 {
     long long step_ms = MIN(LAG_STEP_MS, s->session.admin->options->command_timeout_ms / 2 + 1);
@@ -712,7 +734,9 @@ static long long measure_lag_ms(struct server *s)
     return MAX_LAG_MS;
 }
 
-/* The lag in INFO is only the time since a replica's last message, so it is 0 for a slow link. */
+/* Reports the replication lag, which delays every acquire with replica_acks. It must be measured
+ * with a write: "lag" in INFO is only the time since a replica's last message, and is 0 even on a
+ * slow link. */
 static void check_replication_lag(struct server *s)
 {
     const char *id = "replication-lag";
@@ -736,7 +760,8 @@ static void check_replication_lag(struct server *s)
                PAWLI_DECIMAL(lag_ms));
 }
 
-/* Only on Sentinel and Cluster can a planned failover end the recovery early. */
+/* Compares the replicas' clocks with the primary's. A planned failover can skip the recovery period
+ * only if they agree. Only Sentinel and Cluster have that shortcut, so others are not checked. */
 static void check_replica_clocks(struct server *s)
 {
     if (s->n_replicas > 0 && survives_partitions(s) && !s->session.is_sharded)
@@ -751,7 +776,9 @@ static void check_topology(struct server *s)
 /* Tries the commands that the connection handshake has not already verified. */
 static void check_permissions(struct server *s)
 {
-    /* A real SUBSCRIBE would take over the connection. Redis 6 has no other way to test it. */
+    /* Test the SUBSCRIBE permission from a script, because a real SUBSCRIBE would put the
+     * connection into Pub/Sub mode. Redis 6 has no acl_check_cmd, so the test always passes
+     * there. */
     static const char test_subscribe[] =
         "if redis.acl_check_cmd and not redis.acl_check_cmd('SUBSCRIBE', ARGV[1]) then "
         "return {err = 'NOPERM SUBSCRIBE'} end";
@@ -811,7 +838,8 @@ static void load_info(struct server *s, const redisReply *info)
     s->n_replicas = info_number(s, "connected_slaves:");
 }
 
-/* A proxy's own INFO may describe the proxy, or any shard. Returns false after the last shard. */
+/* Moves to the next shard behind a proxy, and loads its INFO through a script. A direct INFO could
+ * describe the proxy or any shard. Returns false after the last shard, or after an error. */
 static bool load_next_shard(struct server *s, struct pawli_shard_walk *walk)
 {
     if (!pawli_session_next_shard(&s->session, walk))
@@ -822,7 +850,8 @@ static bool load_next_shard(struct server *s, struct pawli_shard_walk *walk)
     return s->session.error == 0;
 }
 
-/* The first shard has had all checks. The others get those that can differ between shards. */
+/* Behind a proxy, all checks have already run for the first shard. This repeats, for each remaining
+ * shard, the checks whose results can differ between shards. */
 static void check_other_shards(struct server *s, struct pawli_shard_walk *walk)
 {
     while (load_next_shard(s, walk)) {
@@ -842,7 +871,8 @@ static void check_other_shards(struct server *s, struct pawli_shard_walk *walk)
 
 static void check_server(struct server *s)
 {
-    /* The gravest problems come first. The latency samples give all sentinels time to reply. */
+    /* The checks for the most serious problems come first. check_topology follows the latency
+     * measurement, which gives all sentinels time to reply. */
     static void (*const checks[])(struct server *) = {
         check_writes,
         check_version,

@@ -22,11 +22,13 @@
 
 #define PAGE_KEYS 1000
 #define SCAN_REFUSED 1
-#define BATCH_KEYS 128 /* the client's lock requests can wait behind this many commands */
+/* How many keys are checked in one pipelined batch. It is small because the client's lock requests
+ * share the connection, and wait behind the batch. */
+#define BATCH_KEYS 128
 #define MAX_FIELDS 512 /* HKEYS on a larger hash could block the server */
 
-/* Some keys of a page. Any unexpected reply, such as a redirection, leaves a key to be inspected.
- */
+/* A batch of keys from SCAN, while HLEN and HKEYS rule out those that cannot be locks. After an
+ * unexpected reply, such as a redirect, a key remains a candidate, so that no lock is missed. */
 struct candidates {
     bool lists_strings;
     const char *to_check[BATCH_KEYS]; /* NULL if no further command can rule the key out */
@@ -49,7 +51,8 @@ static char *build_glob(const char *prefix, const char *pattern)
     return glob;
 }
 
-/* With @shard_key, a script runs the command on the shard that has that key. */
+/* Sends one SCAN and returns its reply. If @shard_key is not NULL, wraps it in a script with that
+ * key, so that a proxy runs it on that key's shard. */
 static const redisReply *send_scan(struct pawli_session *session, const char *shard_key,
                                    const char *cursor, const char *glob, const char *type_option)
 {
@@ -85,7 +88,7 @@ static void on_field_names(void *arg, size_t index, const redisReply *reply)
     candidates->is_ruled_out[index] = reply->elements > 0;
 }
 
-/* Passes those of up to BATCH_KEYS keys that may be locks to the scan. */
+/* Checks up to BATCH_KEYS keys, and calls scan->add() for each one that may be a lock. */
 static int add_candidates(struct pawli_session *session, struct pawli_scan *scan,
                           redisReply *const *keys, size_t n_keys, size_t prefix_len)
 {
@@ -93,10 +96,11 @@ static int add_candidates(struct pawli_session *session, struct pawli_scan *scan
     int rc;
 
     for (size_t i = 0; i < n_keys; i++) {
-        /* An operator could take a token counter for a stuck lock, and delete it. */
+        /* Never list pawl's helper keys. An operator could mistake a token counter for a stuck
+         * lock, and delete it. */
         if (keys[i]->len <= prefix_len || pawli_key_is_auxiliary(keys[i]->str))
             candidates.is_ruled_out[i] = true;
-        else if (strlen(keys[i]->str) == keys[i]->len) /* a command would end the key at a NUL */
+        else if (strlen(keys[i]->str) == keys[i]->len) /* commands take C strings */
             candidates.to_check[i] = keys[i]->str;
     }
     pawli_session_send_each(session, "HLEN", candidates.to_check, n_keys, on_field_count,
@@ -110,12 +114,14 @@ static int add_candidates(struct pawli_session *session, struct pawli_scan *scan
     return rc;
 }
 
-/* Returns 0, an error, or SCAN_REFUSED after a reply that has set the session's error. */
+/* Scans one server or shard for locks. Returns 0, an error, or SCAN_REFUSED if the server rejects
+ * SCAN or sends an invalid reply; session->error then has the reason. */
 static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
                        const char *shard_key, const char *glob, size_t prefix_len,
                        size_t *n_scanned)
 {
-    /* NULL ends the command before the type filter. */
+    /* Normally scan only hashes. To include string locks, pass NULL, which ends the argument list
+     * before "TYPE hash". */
     const char *type_option = (scan->flags & PAWL_LIST_AMBIGUOUS) != 0 ? NULL : "TYPE";
     char cursor[32] = "0";
     int rc = 0;
@@ -150,8 +156,9 @@ static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
     return rc;
 }
 
-/* A proxy's own SCAN may cover all shards, or only one, and its replies do not show which. So each
- * shard is also scanned by a script. That alone could miss a shard that has very few slots. */
+/* Scans the shards behind a proxy in two ways, because each can miss keys. A script scans every
+ * shard that probing finds, but probing can miss a shard with very few slots. The proxy's own SCAN
+ * may cover all shards or only one, and its replies do not show which. */
 static int scan_proxy(struct pawli_session *session, struct pawli_scan *scan, const char *glob,
                       size_t prefix_len)
 {

@@ -1,4 +1,5 @@
-/* See struct pawli_session. */
+/* Implements struct pawli_session: runs each administrative request as a job on the event loop,
+ * while the caller's thread waits for the result. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -48,7 +49,8 @@ static void free_reply(redisReply *reply)
     free(reply);
 }
 
-/* The connection frees a reply as soon as the completion returns. Fails only without memory. */
+/* Makes a deep copy of a reply for the caller's thread, because the connection frees the original
+ * when the callback returns. Returns false if out of memory. */
 static bool copy_reply(const redisReply *from, redisReply **ret_copy)
 {
     size_t len = from->str == NULL ? 0 : from->len;
@@ -136,7 +138,7 @@ static void start_request(struct pawli_job *job, struct pawli_store *store)
 struct pawli_key_batch {
     pawli_key_reply_cb on_reply;
     void *arg;
-    int error; /* the first one */
+    int error; /* the first error of any command, or 0 */
     char detail[PAWLI_REDIS_DETAIL];
     size_t n_pending, n_commands;
     struct key_command {
@@ -178,7 +180,8 @@ static void start_key_batch(struct pawli_job *job, struct pawli_store *store)
         end_job(session, PAWL_ENOTREADY, PRIMARIES_CHANGED);
         return;
     }
-    /* The extra count keeps the job from ending, and the batch from being freed, in this loop. */
+    /* Count one extra pending reply until all commands are submitted. The job could otherwise end,
+     * and the caller's thread free the batch, while the loop below still reads it. */
     batch->n_pending = batch->n_commands + 1;
     for (size_t i = 0; i < batch->n_commands; i++)
         pawli_node_submit(topology->ops->primary(topology, session->n_visited - 1),
@@ -209,7 +212,9 @@ static void start_refresh(struct pawli_job *job, struct pawli_store *store)
         on_refreshed(&session->refresh, 0, NULL);
 }
 
-/* The replica has read its clock at some time during the handshake. */
+/* Returns how far a replica's clock is ahead of its primary's (negative: behind). The replica read
+ * @replica_us at an unknown moment during the handshake, so this returns the smallest difference
+ * that is certain. */
 static int64_t clock_lead_ms(const struct pawli_node *node, const struct pawli_conn *conn,
                              int64_t replica_us)
 {
@@ -249,7 +254,8 @@ static void report_replica_clock(struct pawli_replica_survey *survey, const stru
         address->host, PAWLI_DECIMAL(address->port), PAWLI_DECIMAL(llabs(lead_ms)));
 }
 
-/* The node may be closing, so this does not look at it again. */
+/* Ends the job that compares the replicas' clocks. It does not use end_job(), which reads the
+ * primary's node, because that node may be closing. */
 static void on_survey_done(struct pawli_replica_survey *survey)
 {
     struct pawli_session *session = survey->arg;
@@ -264,7 +270,8 @@ static void start_survey(struct pawli_job *job, struct pawli_store *store)
     struct pawli_topology *topology = session->store->topology;
     struct pawli_node *node = topology->ops->primary(topology, session->n_visited - 1);
 
-    if (node == NULL || node->survey.is_running) { /* for another thread */
+    /* A node runs one survey of its replicas at a time, and another thread may have started one. */
+    if (node == NULL || node->survey.is_running) {
         pawli_report_unverified(session->report, "replica-clock", "server_time_usec");
         end_job(session, 0, NULL);
         return;
@@ -313,7 +320,9 @@ static bool add_shard(struct pawli_shard_walk *walk, const char *run_id)
     return true;
 }
 
-/* The more shards there are, the smaller they are, so each one adds a round of probes. */
+/* Finds shards by running a script with keys in different slots until a new run id appears. Each
+ * shard found allows PAWLI_SHARD_PROBES more probes, because with more shards each is harder to
+ * hit. */
 bool pawli_session_next_shard(struct pawli_session *session, struct pawli_shard_walk *walk)
 {
     while (session->is_sharded && session->error == 0 && walk->n_found < PAWLI_SHARDS_MAX &&

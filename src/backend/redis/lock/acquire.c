@@ -27,7 +27,9 @@
 #include "util/random.h"
 #include "util/timers.h"
 
-#define REJOINS_WITH_TICKET 3 /* a waiter that drops out more often loses its position */
+/* A waiter that the server has dropped from the queue gets its old position back this many times.
+ * After that, it rejoins at the end. */
+#define REJOINS_WITH_TICKET 3
 
 static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event);
 static void send_acquire(struct pawli_redis_hold *hold);
@@ -43,7 +45,8 @@ static void set_detail(struct pawli_redis_hold *hold, const char *detail)
     hold->detail = detail != NULL ? strdup(detail) : NULL;
 }
 
-/* How long this machine was frozen since a request was sent. */
+/* Returns for how long this virtual machine was paused since @sent_ns. The local clock misses that
+ * time, but leases on the server keep running. */
 static int64_t frozen_ns(const struct pawli_redis_hold *hold, int64_t sent_ns)
 {
     return pawli_freeze_since_ns(hold->store->env->freeze, sent_ns, hold->base.lease_ms);
@@ -53,7 +56,9 @@ static void on_heartbeat(struct pawli_redis_hold *hold, int code,
                          const struct pawli_heartbeat_item *item, const struct pawli_request *req)
 {
     if (code == 0 && frozen_ns(hold, req->sent_ns) > 0)
-        code = PAWL_EINDETERMINATE; /* the grant may have expired: the next heartbeat decides */
+        /* This machine was paused, so the grant may have expired. Let the next heartbeat check
+         * it. */
+        code = PAWL_EINDETERMINATE;
     if (code == 0)
         hold->token = item->token;
     set_detail(hold, req->reply.detail);
@@ -66,7 +71,7 @@ static void on_heartbeat(struct pawli_redis_hold *hold, int code,
 
 /* ---- Attempts ---- */
 
-/* Whether the release of an earlier hold of the same lock is in flight. */
+/* Returns whether this client has a release in flight for an earlier hold of the same lock. */
 static bool has_pending_release(const struct pawli_redis_hold *hold)
 {
     FOR_EACH (struct pawli_redis_hold, other, &hold->store->releasing, link)
@@ -76,14 +81,15 @@ static bool has_pending_release(const struct pawli_redis_hold *hold)
     return false;
 }
 
-/* Returns the result of an attempt for the state machine, and records its detail. */
+/* Returns the result of an acquire request for the state machine, and saves its error message. A
+ * grant whose lease is already over becomes PAWL_EINDETERMINATE, so that it is retried. */
 static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_request *req)
 {
     int code = req->reply.code;
     char detail[128];
 
     set_detail(hold, req->reply.detail);
-    if (code == PAWL_ENOTHELD) /* our own tombstone rejected the request */
+    if (code == PAWL_ENOTHELD) /* this client has already canceled the hold id */
         return PAWL_EDEADLINE;
     if (code == PAWLI_QUEUED && !pawli_waiter_has_entry(hold))
         return PAWL_EPROTOCOL;
@@ -97,13 +103,15 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
     return PAWL_EINDETERMINATE;
 }
 
-/* Whether the server is connected but cannot serve anybody for now: it is loading its data, has
- * been demoted, or has lost its cluster or its sentinels. A recovery period is too long to wait
- * for, unless the old primary may be about to end it. */
+/* Returns whether @reply shows a server that is reachable, but briefly unable to serve: it is
+ * loading its data, was demoted, or has lost its cluster or sentinels. Even a try-lock retries
+ * then. A recovery period is too long for that, and counts only during the first check whether the
+ * old primary can end it early. */
 static bool is_temporary_refusal(const struct pawli_node *node, const struct pawli_reply *reply)
 {
     const char *error = reply->server_error;
-    /* Without a reply, this code comes from a connection that a demotion has ended. */
+    /* If the server sent no error text, PAWL_EREADONLY means that the connection was closed because
+     * the server has become a replica. */
     bool demoted = error != NULL ? pawli_redis_error_kind(error) == PAWLI_ERROR_REPLICA
                                  : reply->code == PAWL_EREADONLY;
 
@@ -111,8 +119,10 @@ static bool is_temporary_refusal(const struct pawli_node *node, const struct paw
                        (reply->recovery_ms == 0 || node->switchover.is_first_search));
 }
 
-/* Whether a try goes on after this reply. Like an outage, a series of refusals is searched through
- * only once. Each later try still sends its request, so it notices a recovery itself. */
+/* Returns whether even a try-lock should retry after @reply, because a usable server may soon be
+ * found. Once a node has been refusing requests for search_ms, try-locks fail at once, so that they
+ * do not each wait out a long outage. Each still sends one request, and so notices when the server
+ * works again. */
 static bool searches_for_server(const struct pawli_redis_hold *hold,
                                 const struct pawli_reply *reply)
 {
@@ -139,8 +149,9 @@ static void on_acquire_reply(struct pawli_request *req)
     if (hold->store->closing)
         return;
     code = attempt_result(hold, req);
-    /* Another owner in this client may have freed a hold with another limit just before. If that
-     * release was resent, this request has overtaken it, and the conflict is about to end. */
+    /* The lock is held with another semaphore limit, but this client is just releasing a hold of
+     * it. If that release had to be resent, this acquire has overtaken it. The conflict may be
+     * about to end, so retry instead of failing. */
     if (code == PAWL_EMODE && hold->fsm.state == PAWLI_WAIT_TRYING && has_pending_release(hold)) {
         send_acquire(hold);
         return;
@@ -149,9 +160,9 @@ static void on_acquire_reply(struct pawli_request *req)
         hold->busy_detail = req->reply.busy_detail;
         hold->base.events->waiting(&hold->base);
     }
-    /* A client subscribes only when it first has to wait, and cannot queue before that. The busy
-     * reply has a ticket, with which a later attempt takes the position that this one would have.
-     */
+    /* A client opens its Pub/Sub connection only when it first finds a lock busy, and cannot join a
+     * queue before it has subscribed. The busy reply has a ticket (a queue position), which the
+     * next attempt presents so that the delay does not cost the waiter its place. */
     if (code == PAWL_EBUSY && !hold->base.try_once)
         can_queue_now =
             pawli_node_subscriber(pawli_redis_node_of(hold)) != NULL && hold->sent_unsubscribed;
@@ -162,7 +173,8 @@ static void on_acquire_reply(struct pawli_request *req)
                                           .code = code,
                                           .ttl_ms = req->reply.ttl_ms,
                                           .searches = searches_for_server(hold, &req->reply) });
-    if (can_queue_now) /* skip the backoff, during which later callers would overtake */
+    /* Join the queue at once. During a backoff, later callers could take the lock first. */
+    if (can_queue_now)
         step_with(hold, PAWLI_WAIT_SUBSCRIBED, 0);
     pawli_redis_hold_unref(hold);
 }
@@ -172,8 +184,9 @@ static void send_acquire(struct pawli_redis_hold *hold)
     struct pawli_node *node = pawli_redis_node_of(hold);
     bool waits;
 
-    /* After an attempt without a reply, this one may get none either before the wait timeout. It
-     * then has no detail of its own, so keep the previous one for the result. */
+    /* Clear the last error message, unless the last attempt got no reply. The new attempt may also
+     * be unanswered at the wait timeout, and the old message is then the only explanation to
+     * report. */
     if (pawl_result_class(hold->fsm.last_failure) != PAWL_CLASS_INDETERMINATE)
         set_detail(hold, NULL);
     hold->sent_unsubscribed = !pawli_node_is_subscribed(node);
@@ -252,18 +265,21 @@ static void report_failure(struct pawli_redis_hold *hold, int result)
         withdraw_attempt(hold);
 }
 
+/* Gives a waiter a new hold id before it rejoins the queue, and cancels the old id if needed. */
 static int replace_id(struct pawli_redis_hold *hold, bool tombstone)
 {
-    /* A recovering server drops a waiter even if it has just handed it the lock. If the recovery is
-     * short, the new id would re-enter that grant, and the old hold would keep the lock after the
-     * release. So release the old id. */
+    /* During a recovery period, the server drops a waiter even if it has just granted it the lock.
+     * If that grant outlasts the recovery, the new hold id would re-enter it, and the old id would
+     * keep the lock held after the release. So with a recovery period, always release the old
+     * id. */
     if (tombstone || hold->req.recovery != NULL)
         pawli_redis_tombstone_id(hold);
     pawli_waiter_drop_entry(hold);
     return pawli_random_id(hold->base.id);
 }
 
-/* May free the hold. */
+/* Passes an event to the acquire's state machine, and carries out the resulting actions. May free
+ * the hold. */
 static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
 {
     struct pawli_loop *loop = hold->store->loop;
@@ -295,12 +311,13 @@ static void step(struct pawli_redis_hold *hold, struct pawli_wait_event event)
     } else {
         pawli_loop_timer_set(loop, &hold->timer, effects.wake_ns);
     }
-    if (effects.send_cancel) { /* the release takes over the reference */
+    /* The release takes over the acquire's reference to the hold, and drops it when it is done. */
+    if (effects.send_cancel) {
         hold->canceled = true;
         pawli_redis_release(&hold->store->base, &hold->base, 0, effects.give_up_ns);
     }
 
-    /* Last, because the engine may release the hold from its callback. */
+    /* Report the result last, because the engine may release the hold from inside the callback. */
     if (effects.report_result && effects.result == 0) {
         report_grant(hold, &effects);
         return;
@@ -320,13 +337,14 @@ static void on_timer(struct pawli_timer *timer)
     int64_t pending_ns = queue != NULL ? pawli_wait_queue_pending_since_ns(queue) : PAWLI_NEVER;
 
     hold->refs++;
-    /* To tell a timeout from an outage, the state machine must know whether the server replies. */
+    /* At the wait timeout, the result is PAWL_EBUSY only if the server still replies. So first tell
+     * the state machine about a heartbeat that is unanswered or has failed. */
     if (pending_ns != PAWLI_NEVER)
         step(hold, (struct pawli_wait_event){ .kind = PAWLI_WAIT_HEARTBEAT_PENDING,
                                               .sent_ns = pending_ns });
     else if (queue != NULL && pawli_wait_queue_error(queue) < 0)
         step_with(hold, PAWLI_WAIT_HEARTBEAT_REPLY, pawli_wait_queue_error(queue));
-    else if (hold->fsm.state == PAWLI_WAIT_TRYING) /* in this state the timer is the deadline */
+    else if (hold->fsm.state == PAWLI_WAIT_TRYING) /* the acquire has timed out */
         withdraw_attempt(hold);
     step_with(hold, PAWLI_WAIT_TICK, 0);
     pawli_redis_hold_unref(hold);
@@ -354,7 +372,8 @@ void pawli_redis_cancel(struct pawli_store *store, struct pawli_hold *base, int 
     step_with(pawli_redis_hold_of(base), PAWLI_WAIT_CANCEL, result);
 }
 
-/* Whether even a handoff of the full lease must be confirmed with a heartbeat. */
+/* Returns whether the waiter must confirm a handoff with a heartbeat before it uses the lock, even
+ * though the server has already granted the full lease. */
 static bool must_confirm(const struct pawli_redis_hold *hold, int64_t sent_ns)
 {
     const struct pawli_hold *base = &hold->base;
@@ -363,8 +382,8 @@ static bool must_confirm(const struct pawli_redis_hold *hold, int64_t sent_ns)
      * wait for them, but a heartbeat does. */
     if (pawli_redis_node_of(hold)->barrier.acks != 0)
         return true;
-    /* The lease of a handoff can count from up to 2 s before the notification. Without renewal,
-     * the caller would never get that time back. */
+    /* The client counts a handed-off lease from up to 2 s before the notification. A lock that is
+     * never renewed would lose that time, so confirm it: the heartbeat starts the lease again. */
     if ((base->flags & PAWL_NO_RENEW) != 0)
         return true;
     /* The grant may have expired while this machine was frozen. */
@@ -380,7 +399,8 @@ void pawli_redis_notify(struct pawli_redis_store *store,
     if (hold == NULL)
         return; /* the waiter has left, and its cancel releases the grant */
     hold->is_next = token == 0 && hold->queue != NULL && hold->base.mode == PAWL_MODE_EXCLUSIVE;
-    /* No grant yet, or a stale message: the owner has a newer grant. */
+    /* Token 0 only announces that the waiter is next. A token below the one that the owner already
+     * holds comes from an outdated message. In both cases, ask the server with a heartbeat. */
     if (token == 0 || (hold->base.events->owner_token != NULL &&
                        token < hold->base.events->owner_token(&hold->base))) {
         pawli_wait_queue_send_heartbeat(hold);
@@ -399,12 +419,14 @@ void pawli_redis_wake_waiters(struct pawli_redis_store *store, const struct pawl
 
     if (reply->handoff.token != 0)
         pawli_redis_notify(store, &reply->handoff, req->sent_ns);
-    /* The release may have admitted more waiters than its reply can name. */
+    /* A release can grant the lock to several of this client's waiters, but its reply names only
+     * one. A client without Pub/Sub must ask about the rest. */
     if (req->op == PAWLI_OP_RELEASE && reply->code == 0)
         pawli_wait_queue_released(store, req->key);
 }
 
-/* Polls every queue, because messages may have been missed, and retries what can be retried. */
+/* Notifications may have been lost while the connection was down, so this sends a heartbeat for
+ * each lock that has waiters. Acquires that were waiting for the connection retry at once. */
 void pawli_redis_acquires_resume(struct pawli_redis_store *store, enum pawli_wait_event_kind kind)
 {
     for (struct pawli_list *link = store->acquiring.next, *next; link != &store->acquiring;

@@ -1,4 +1,4 @@
-/* The state machine of one acquire. */
+/* The state machine of one Redis acquire. acquire_fsm.h describes its states and rules. */
 #include "backend/redis/lock/acquire_fsm.h"
 
 #include <stdbool.h>
@@ -52,8 +52,9 @@ static void send_attempt(struct pawli_wait *w, int64_t now_ns, struct pawli_wait
     fx->send_acquire = true;
 }
 
-/* Stops the state machine. With @must_cancel, the server may have a queue entry or a grant that
- * nobody wants. model: exactly_once/cancel, handoff/cancel */
+/* Stops the state machine. Pass @must_cancel if the acquire has failed but the server may still
+ * have a queue entry or a grant for it, which a cancel request must then remove.
+ * model: exactly_once/cancel, handoff/cancel */
 static void finish(struct pawli_wait *w, bool must_cancel, struct pawli_wait_effects *fx)
 {
     set_state(w, PAWLI_WAIT_FINISHED);
@@ -106,10 +107,12 @@ static void schedule_retry(struct pawli_wait *w, const struct pawli_wait_event *
 
 /* ---- In the queue ---- */
 
-/* A request that was sent at sent_ns has found the waiter in the queue. That alone does not prove
- * that it was never granted: a grant may have expired, and a duplicate of the acquire may have
- * queued the same id again. The grant's message can still arrive, and must not look recent. So the
- * reply counts as a proof only if no full lease since the last proof can have expired yet.
+/* Records that a request sent at @sent_ns has found the waiter still queued. This normally advances
+ * ungranted_ns, the time from which the lease of a later handoff is counted.
+ *
+ * It must not advance if a whole lease may have passed since its last value. In such a gap, a grant
+ * can have expired, and a duplicate of the acquire can have queued the same id again. A late
+ * message about the expired grant would then look like a valid lease.
  * model: handoff/ungranted */
 static void record_queued(struct pawli_wait *w, int64_t sent_ns, const struct pawli_wait_event *ev)
 {
@@ -120,9 +123,13 @@ static void record_queued(struct pawli_wait *w, int64_t sent_ns, const struct pa
         w->ungranted_ns = sent_ns;
 }
 
-/* A Pub/Sub message does not say when its lease started. The waiter had no grant at ungranted_ns,
- * so counting from there is safe, but leaves the full lease only if that was recent. After an
- * attempt without a reply, the message may be about an earlier grant. model: handoff/notified */
+/* Handles a handoff notification: reports the grant at once, or first confirms it with a heartbeat.
+ *
+ * A Pub/Sub message does not say when the lease started. It is safe to count from ungranted_ns,
+ * when the waiter provably had no grant, but enough of the lease remains only if that was recent. A
+ * heartbeat is also needed after an attempt without a reply, because the message may then be about
+ * an earlier grant.
+ * model: handoff/notified */
 static void accept_handoff(struct pawli_wait *w, const struct pawli_wait_event *ev,
                            struct pawli_wait_effects *fx)
 {
@@ -157,13 +164,15 @@ static void on_handoff(struct pawli_wait *w, const struct pawli_wait_event *ev,
         accept_handoff(w, ev, fx);
     else if (w->state == PAWLI_WAIT_TRYING)
         w->early_handoff = true;
+    /* A handoff between attempts shows that an unanswered attempt did join the queue. Retry now to
+     * pick up the grant. */
     else
-        w->retry_at_ns = ev->now_ns; /* the attempt without a reply did queue: retry now */
+        w->retry_at_ns = ev->now_ns;
 }
 
-/* The waiter is neither queued nor granted. It may have been handed the lock, and that grant may
- * have expired while its message is still on the way. With the same hold id, the message would be
- * timed from the new queue entry and look valid. So the waiter rejoins with a new id.
+/* Joins the queue again, with a new hold id, after a heartbeat found the waiter neither queued nor
+ * granted. The old id may have had a grant that has expired, and whose message is still on its way.
+ * If the id were reused, the client would take that message for a new, valid grant.
  * model: handoff/rejoin */
 static void rejoin(struct pawli_wait *w, int64_t now_ns, struct pawli_wait_effects *fx)
 {
@@ -287,8 +296,8 @@ static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *
         on_heartbeat_reply(w, ev, fx);
         break;
     case PAWLI_WAIT_SERVER_UP:
-        /* After an outage the backoff is long, although the lock may be free. Start again with a
-         * short one. */
+        /* The backoff has grown during the outage, but the lock may be free. Reset it, so that the
+         * waiter does not sleep needlessly. */
         pawli_backoff_reset(&w->backoff);
         if (w->state == PAWLI_WAIT_SLEEPING && w->last_failure != 0)
             w->retry_at_ns = ev->now_ns;
@@ -300,8 +309,9 @@ static void step_acquiring(struct pawli_wait *w, const struct pawli_wait_event *
         check_timers(w, ev->now_ns, fx);
 }
 
-/* The reply to the last attempt has come after the result. A handoff in the meantime was ignored:
- * the cancel releases it. */
+/* Handles the reply to an attempt whose acquire has already been reported as failed. If the attempt
+ * was or may have been granted or queued, requests a cancel. The cancel also releases any handoff
+ * that has happened meanwhile. */
 static void on_late_reply(struct pawli_wait *w, int code, struct pawli_wait_effects *fx)
 {
     if (pawl_result_class(code) == PAWL_CLASS_INDETERMINATE)

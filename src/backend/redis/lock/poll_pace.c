@@ -1,3 +1,4 @@
+/* Times the polls of a waiter that cannot use Pub/Sub. poll_pace.h explains the method. */
 #include "backend/redis/lock/poll_pace.h"
 
 #include <stdint.h>
@@ -9,19 +10,22 @@
 #define MIN_DELAY_NS PAWLI_NS_PER_MS
 #define DEFAULT_GRANT_INTERVAL_NS (2 * PAWLI_NS_PER_MS)
 #define MAX_GRANT_INTERVAL_NS (1000 * PAWLI_NS_PER_MS)
-/* These limit the cost of a wrong prediction. The first waiter polls at least every 50 ms. */
+/* A waiter sleeps for at most 40 ms, plus 10 ms for each waiter or holder ahead of it. This limits
+ * how long a free lock stays unused if the estimate of the wait is too high. */
 #define MAX_DELAY_NS (40 * PAWLI_NS_PER_MS)
 #define MAX_DELAY_PER_POSITION_NS (10 * PAWLI_NS_PER_MS)
 
-/* An early poll costs one request, and a late one delays the whole queue. So it rises slowly. */
+/* The estimate falls at once, but rises by at most a quarter per measurement. An estimate that is
+ * too low costs only an extra poll, while one that is too high delays the whole queue. */
 int64_t pawli_poll_usual_interval_ns(int64_t usual_ns, int64_t grant_interval_ns)
 {
     return usual_ns == 0 ? grant_interval_ns : MIN(grant_interval_ns, usual_ns + usual_ns / 4);
 }
 
-/* The speed of the queue includes the time that late polls have wasted. If waiters relied on it, a
- * queue that was slow once would stay slow. So they rely on the length of their own work, and the
- * observed speed only corrects an estimate that is too long, or less than half as long. */
+/* Corrects the estimated time between grants, after the queue has advanced by @n_passed positions
+ * in @elapsed_ns. The estimate changes only if it is above the observed interval, or below about
+ * half of it. The observed interval is not used directly, because it includes time lost to late
+ * polls: a queue that was slow once would stay slow. */
 static int64_t correct_grant_interval_ns(int64_t grant_interval_ns, int64_t elapsed_ns,
                                          int64_t n_passed)
 {
@@ -33,7 +37,7 @@ static void record_position(struct pawli_poll_pace *pace, const struct pawli_pos
 {
     int64_t moved_ns = now_ns - position->held_ms * PAWLI_NS_PER_MS;
     int64_t n_passed = pace->n_ahead - position->n_ahead;
-    /* Each of the waiters before this one will be a little late. */
+    /* Add an eighth to the usual interval, because each waiter ahead will poll a little late. */
     int64_t grant_interval_ns = usual_interval_ns > 0 ? usual_interval_ns + usual_interval_ns / 8
                                                       : DEFAULT_GRANT_INTERVAL_NS;
 
@@ -55,7 +59,8 @@ int64_t pawli_poll_delay_ns(struct pawli_poll_pace *pace, const struct pawli_pos
     at_position_ns = now_ns - pace->moved_ns;
     delay_ns = pace->n_ahead * pace->grant_interval_ns -
                MIN(at_position_ns, pace->grant_interval_ns) - round_trip_ns;
-    /* Back off while the current turn lasts longer than predicted. */
+    /* If the queue stands still for longer than predicted, poll less and less often: sleep for at
+     * least a quarter of the time spent at this position. */
     delay_ns = MAX(delay_ns, MAX(at_position_ns / 4, MIN_DELAY_NS));
     return MIN(delay_ns, MAX_DELAY_NS + pace->n_ahead * MAX_DELAY_PER_POSITION_NS);
 }

@@ -22,9 +22,10 @@ static void send_release(struct pawli_redis_hold *hold);
 
 /* ---- Acquires that follow a release ----
  *
- * The application can free a lock without waiting, and acquire it again with the same owner. The
- * release may take several requests, which that acquire would overtake. It would then re-enter the
- * old grant: with the old token and maximum hold time, and ahead of all waiters. */
+ * The application can start a release, and acquire the lock again with the same owner before the
+ * release has completed. If the release takes several requests, the acquire could overtake it and
+ * re-enter the old grant: with the old token and maximum hold time, and ahead of all waiters. So
+ * such an acquire is held back until the release is done. */
 
 static struct pawli_redis_hold *find_earlier_release(const struct pawli_redis_hold *hold)
 {
@@ -51,7 +52,8 @@ void pawli_redis_send_after_releases(struct pawli_redis_hold *hold)
         pawli_redis_send(hold->store, &hold->req);
         return;
     }
-    /* The request counts as submitted, and can be withdrawn like any that is not sent yet. */
+    /* While the acquire waits for the release, treat it like any submitted request that is not sent
+     * yet: count it, and allow a timeout or a cancel to withdraw it. */
     hold->store->n_requests++;
     hold->req.call.withdrawable = true;
     pawli_list_append(&release->blocked_acquires, &hold->req.call.link);
@@ -65,7 +67,8 @@ static void resume_blocked_acquires(struct pawli_redis_hold *hold, int error, co
     struct pawli_request *req;
     struct pawli_list blocked_acquires;
 
-    /* The release may have been executed, but these requests were not. */
+    /* The outcome of the release is unknown, but the acquires that waited for it were never sent.
+     * Give them an error which says that they were certainly not executed. */
     if (pawl_result_class(error) == PAWL_CLASS_INDETERMINATE)
         error = PAWL_ECONNECT;
     pawli_list_init(&blocked_acquires);
@@ -101,8 +104,8 @@ static void on_reply(struct pawli_request *req)
     int result = req->reply.code == PAWL_EWRONGTYPE ? PAWL_ENOTHELD : req->reply.code;
     bool reports = !hold->canceled && hold->base.events->released != NULL;
 
-    /* HDEL has released the hold, so an error of the script that followed concerns only the
-     * handoff. The next heartbeat of a waiter makes up for that. */
+    /* If HDEL has already released the hold, the release has succeeded. The script that followed
+     * only had to hand the lock to a waiter. If it failed, a waiter's next heartbeat does that. */
     if (req->release.removed)
         result = 0;
     pawli_redis_request_done(hold->store, req);
@@ -130,8 +133,8 @@ static void send_release(struct pawli_redis_hold *hold)
     hold->req.release.tombstone = hold->tombstone;
     hold->req.release.min_hold_ms = hold->canceled ? 0 : hold->base.min_hold_ms;
     hold->req.release.plain = hold->plain && !hold->tombstone && hold->base.min_hold_ms == 0;
-    /* If this request gets no reply, its HDEL may have freed the lock without a handoff. Only the
-     * script serves the queue, so a retry uses that. */
+    /* Try the HDEL shortcut only once. If it gets no reply, it may have freed the lock without
+     * serving the waiters, so a retry must use the release script. */
     hold->plain = false;
     pawli_redis_send(hold->store, &hold->req);
 }
@@ -161,7 +164,8 @@ void pawli_redis_release(struct pawli_store *store, struct pawli_hold *base, int
     hold->timer.fire = on_retry_timer;
     pawli_list_append(&pawli_redis_store_of(store)->releasing, &hold->link);
     hold->n_earlier_releases = hold->store->n_releases++;
-    /* A release must work without memory. An acquire can then overtake it, which is still safe. */
+    /* The map lets a later acquire by the same owner wait for this release. If memory runs out,
+     * release anyway. That acquire may then overtake the release, which is unfair but safe. */
     hold->in_release_map = pawli_map_add(&hold->store->releases, &hold->release_node,
                                          pawli_redis_owner_hash(base)) == 0;
     send_release(hold);

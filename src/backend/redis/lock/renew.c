@@ -1,4 +1,5 @@
-/* Batches lease renewals that are due in the same turn of the loop. */
+/* Renews leases. Renewals that are due in the same loop iteration share one script call. If the
+ * server is in a recovery period, a reclaim restores each lock instead. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -16,7 +17,8 @@
 
 /* At about 4 us per lock, a full batch blocks the server for half a millisecond. */
 #define BATCH_MAX 128
-/* Covers the wait in the pipeline, and errors of the estimate of the server's clock. */
+/* A safety margin for deciding that a renewal cannot exceed the hold's maximum lifetime. It covers
+ * the time before the request is sent, and errors in the estimate of the server's clock. */
 #define LIFETIME_SLACK_MS 5000
 #define HOLD_TEXT_SIZE (PAWLI_ID_LEN + sizeof ":0:2147483647 ")
 
@@ -35,7 +37,8 @@ struct reclaim {
 
 static void on_reclaim_reply(struct pawli_request *req);
 
-/* Returns pawli_hold_args.holds for a lease, or NULL if memory runs out. The caller frees it. */
+/* Returns "<hold id>:<mode>:<re-entry count> " for each hold of the lease, and marks those counts
+ * as sent. The caller frees the string. Returns NULL if out of memory. */
 static char *list_holds(const struct pawli_renewal *renewal)
 {
     size_t size = 1;
@@ -54,7 +57,9 @@ static char *list_holds(const struct pawli_renewal *renewal)
     return text;
 }
 
-/* The numbers of handles are only displayed, so without memory they wait for the next renewal. */
+/* Returns list_holds() if a re-entry count has changed since it was last sent, and otherwise NULL.
+ * The counts are only shown to operators, so if memory runs out they can wait for the next
+ * renewal. */
 static char *list_holds_if_changed(const struct pawli_renewal *renewal)
 {
     FOR_EACH (struct pawli_redis_hold, hold, renewal->holds, base.link)
@@ -91,9 +96,10 @@ static int send_reclaim(struct pawli_renewal *renewal)
     return 0;
 }
 
-/* The fast path of renew.lua does not check the maximum lifetime, so the client must. The grant
- * came after the acquire had started, so the age here is an upper bound. If the request is delayed
- * for longer than the command timeout, the script takes the slow path. */
+/* Returns whether a renewal for @lease_ms certainly ends before the hold's maximum lifetime. Only
+ * then may renew.lua use its fast path, which does not check that limit. The age is counted from
+ * the start of the acquire, so it is never too low. A request that is delayed beyond the command
+ * timeout always takes the script's slow path. */
 static bool is_within_lifetime(const struct pawli_redis_hold *hold, int64_t lease_ms)
 {
     int64_t age_ms = (pawli_boot_ns() - hold->base.started_ns) / PAWLI_NS_PER_MS;
@@ -109,7 +115,9 @@ static struct pawli_renew_item start_renewal(struct pawli_renewal *renewal)
     struct pawli_redis_store *store = hold->store;
 
     hold->refs++;
-    if (renewal->lease_ms != hold->base.lease_ms) /* this converts the record */
+    /* A different lease makes the server convert the record to the group form, which the HDEL
+     * shortcut cannot release. */
+    if (renewal->lease_ms != hold->base.lease_ms)
         hold->plain = false;
     if (store->recovery.period_ms > 0) {
         pawli_freeze_sample(store->env->freeze);
@@ -126,8 +134,9 @@ static struct pawli_renew_item start_renewal(struct pawli_renewal *renewal)
                                       .arg = renewal };
 }
 
-/* The local clock stands still while a virtual machine is frozen, and a server that has lost its
- * data cannot tell that the lease ended meanwhile. So a freeze counts as elapsed time. */
+/* Returns whether the lease that is being renewed has already ended. Time for which this virtual
+ * machine was paused counts as elapsed: the local clock misses it, and a server that has lost its
+ * data cannot tell that the lease has expired. */
 static bool is_past_deadline(const struct pawli_redis_store *store,
                              const struct pawli_renewal *renewal)
 {
@@ -142,9 +151,10 @@ static void complete_renewal(struct pawli_renewal *renewal, const struct pawli_r
 {
     struct pawli_redis_hold *hold = pawli_redis_hold_of(renewal->hold);
 
-    /* If the reply comes after the local deadline, a whole recovery period may have passed without
-     * a reclaim. The record that was renewed may then lack this client's hold ids, so the reply
-     * does not count. model: recovery/deadline */
+    /* Ignore a success that arrives after the lease has ended locally. By then a whole recovery
+     * period may have passed in which this client did not restore its holds, so the renewed record
+     * may lack them, and another process of the same owner could release it.
+     * model: recovery/deadline */
     if (req->recovery != NULL && (result == 0 || req->reply.recovery_ms > 0) &&
         is_past_deadline(hold->store, renewal)) {
         result = PAWL_EDEADLINE;
@@ -167,8 +177,9 @@ static void on_reclaim_reply(struct pawli_request *req)
     struct pawli_redis_hold *hold = pawli_redis_hold_of(reclaim->renewal->hold);
     int result = req->reply.code;
 
-    /* If the application has released the listed holds since the request, the script refuses them.
-     * The lease may have gained other holds meanwhile, so that is no loss: the engine retries. */
+    /* PAWL_ENOTHELD normally means that the lock is lost. But the script also refuses holds that
+     * the application has released since the reclaim was sent. The lease may have other holds by
+     * now, so in that case report a temporary error, and the engine retries. */
     if (result == PAWL_ENOTHELD)
         result = hold->ended ? PAWL_ENOTREADY : PAWL_ELOST_TAKEN;
     pawli_redis_request_done(hold->store, req);
@@ -177,8 +188,9 @@ static void on_reclaim_reply(struct pawli_request *req)
     free(reclaim);
 }
 
-/* One lock can make the server reject a whole batch: the ACL may forbid its key, its record may be
- * damaged, or its slot may be migrating. Only a few errors are known to concern every key. */
+/* Returns whether the failure of a batch of renewals may be caused by just one lock, so that each
+ * should be retried alone. For example, the ACL may forbid one key, one record may be damaged, or
+ * one slot may be migrating. */
 static bool may_concern_one_lock(const struct pawli_reply *reply)
 {
     if (reply->server_error == NULL || reply->code == PAWL_EREADONLY || reply->code == PAWL_EAUTH)
@@ -192,14 +204,15 @@ static bool must_send_alone(const struct pawli_request *req, const struct pawli_
 {
     if (req->reply.code != 0)
         return req->renew.n > 1 && may_concern_one_lock(&req->reply);
-    /* A proxy may route the batch by its first key, in a way that the handshake cannot see. The
-     * locks of other slots then look lost. */
+    /* An undetected sharding proxy may send the whole batch to the shard of its first key. Locks on
+     * other shards then look lost, so renew such a lock alone before reporting a loss. */
     return item->code == PAWL_ELOST_TAKEN && item->key->slot != first_slot;
 }
 
 static void on_batch_reply(struct pawli_request *req);
 
-/* Makes room for an item in *@open, which starts as NULL. Returns NULL without memory. */
+/* Appends an uninitialized item to the batch *@open, and returns it. Creates the batch if *@open is
+ * NULL. Returns NULL if out of memory. */
 static struct pawli_renew_item *add_item(struct pawli_renewal_batch **open)
 {
     size_t n = *open != NULL ? (*open)->n : 0;

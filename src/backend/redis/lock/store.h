@@ -25,72 +25,91 @@ struct pawli_redis_store {
     const struct pawli_store_env *env;
     struct pawli_loop *loop;
     struct pawli_topology *topology;
-    bool closing; /* requests are failing for good: do not use a node */
+    bool closing; /* the store is being closed: nodes must not be used */
     bool warned_of_failover;
     size_t n_requests; /* submitted and not done */
     uint64_t jitter_seed;
     bool warned_token_ahead;
-    int64_t unusable_ns; /* since when the topology as a whole reports an error; or 0 */
+    /* When the topology began to report an error. 0 while it is usable. */
+    int64_t unusable_ns;
     struct pawli_recovery recovery;
-    int64_t recovery_end_ns;     /* of the last recovery period that was logged */
-    struct pawli_list acquiring; /* holds */
-    struct pawli_list releasing; /* holds */
-    struct pawli_map releases;   /* the same holds, by name and owner */
-    uint64_t n_releases;         /* started so far */
+    /* When the last logged recovery period ends. It keeps the client from logging one period
+     * twice. */
+    int64_t recovery_end_ns;
+    struct pawli_list acquiring; /* the holds whose acquire is in progress */
+    struct pawli_list releasing; /* the holds whose release is in progress */
+    struct pawli_map releases;   /* the holds in `releasing`, by name and owner */
+    uint64_t n_releases;         /* how many releases have been started */
     struct pawli_map waiters;    /* holds that have a queue entry, by id */
     struct pawli_map queues;     /* this client's waiters for each lock, by key */
-    struct pawli_renewal_batch *batches[PAWLI_OPEN_BATCHES]; /* not submitted yet, or NULL */
+    /* The batches of renewals that are being collected and have not been sent yet. Unused elements
+     * are NULL. */
+    struct pawli_renewal_batch *batches[PAWLI_OPEN_BATCHES];
     /* pawli_redis_wake_waiters(). store.c calls it through this pointer, because acquire.c calls
      * store.c, and files must not form a cycle. */
     void (*wake_waiters)(struct pawli_redis_store *store, const struct pawli_request *req);
-    /* See poll_pace.h. Indexed by hash slot, so locks can share an entry. */
+    /* The estimated time between two grants of a lock, by which a client without Pub/Sub times its
+     * polls. The index is derived from the hash slot, so several locks can share an estimate. */
     int64_t usual_grant_intervals_ns[PAWLI_USUAL_GRANT_INTERVALS];
     /* The highest fencing token seen in each slot. Requests carry it as a minimum, so that tokens
      * keep increasing after the server loses its data. */
     uint64_t highest_tokens[PAWLI_SLOTS];
 };
 
-/* A hold has one request in flight at a time, so a cancel cannot overtake its acquire. */
+/* One acquisition of a Redis lock, from the acquire to the end of the release. Both use `req`, one
+ * request at a time, so that a cancel cannot overtake the acquire that it cancels. */
 struct pawli_redis_hold {
     struct pawli_hold base;
     struct pawli_redis_store *store;
     struct pawli_key *key;
-    unsigned refs;          /* the hold finishes with the last one */
+    unsigned refs;          /* dropping the last reference sends the finished event */
     struct pawli_list link; /* in store->acquiring or store->releasing */
     struct pawli_timer timer;
     struct pawli_request req;
     uint64_t token;
 
     /* Renew and reclaim. */
-    int stored_count; /* base.count as the server has it; 0: unknown */
+    int stored_count; /* the re-entry count last sent to the server; 0: unknown */
     bool ended;       /* released or lost */
     int64_t granted_ns;
     int64_t lifetime_ms; /* counted from granted_ns; 0: unlimited */
 
     /* Acquire. */
     struct pawli_wait fsm;
-    char *detail;            /* of the last failed request */
-    const char *busy_detail; /* of the last attempt that found the lock busy */
+    char *detail;            /* the error message of the last failed request */
+    const char *busy_detail; /* explains the last busy reply, or is NULL */
     bool sent_unsubscribed;
-    uint64_t
-        n_earlier_releases; /* store->n_releases when the acquire, or later the release, began */
-    struct pawli_waiter_args waiter; /* has a subscriber while the hold has a queue entry */
+    /* The value of store->n_releases when this hold's acquire began, and later when its release
+     * began. Comparing two holds' values shows whether a release began before an acquire. */
+    uint64_t n_earlier_releases;
+    /* Describes the hold's entry in the server's queue. waiter.subscriber is NULL if there is
+     * none. */
+    struct pawli_waiter_args waiter;
     uint64_t ticket;
     struct pawli_map_node waiter_node;
     struct pawli_wait_queue *queue; /* NULL unless it is queued */
     struct pawli_list queue_link;
-    bool is_next; /* the next heartbeat names it as the successor */
+    /* The server has announced that this waiter is next. The next heartbeat names it, so that the
+     * handoff can give it the full lease without a confirmation. */
+    bool is_next;
 
     /* Release. */
-    bool plain;     /* the record is probably plain, and nobody waits: try HDEL */
-    bool tombstone; /* an acquire got no reply and may still arrive */
-    bool canceled;  /* it was never reported as granted */
+    /* The lock probably has a two-field record and no waiters, so the release tries HDEL before the
+     * script. */
+    bool plain;
+    /* An acquire request got no reply and may still arrive, so the release must make the server
+     * reject this hold id. */
+    bool tombstone;
+    /* The release only cleans up after a failed acquire, so its result is not reported. */
+    bool canceled;
     int64_t give_up_ns;
     bool in_release_map; /* in store->releases */
     struct pawli_map_node release_node;
     struct pawli_list blocked_acquires; /* requests of acquires that wait for this release */
     struct pawli_backoff backoff;
-    struct pawli_redis_hold *parent; /* set if this only removes an id that the parent gave up */
+    /* Set in the temporary hold that pawli_redis_tombstone_id() creates to cancel an old hold id:
+     * the acquire that has moved on to a new id. */
+    struct pawli_redis_hold *parent;
 };
 
 static inline struct pawli_redis_store *pawli_redis_store_of(const struct pawli_store *store)
@@ -108,7 +127,7 @@ static inline struct pawli_node *pawli_redis_node_of(const struct pawli_redis_ho
     return hold->store->topology->ops->node_for_key(hold->store->topology, hold->key);
 }
 
-/* For maps of holds by name and owner. */
+/* The hash and equality functions for maps whose key is a hold's lock name and owner. */
 uint64_t pawli_redis_owner_hash(const struct pawli_hold *hold);
 bool pawli_redis_same_owner(const struct pawli_hold *a, const struct pawli_hold *b);
 
@@ -121,28 +140,30 @@ void pawli_redis_request_done(struct pawli_redis_store *store, const struct pawl
 int pawli_redis_hold_init(struct pawli_redis_store *store, struct pawli_redis_hold *hold);
 void pawli_redis_hold_unref(struct pawli_redis_hold *hold);
 struct pawli_hold_args pawli_redis_hold_args(const struct pawli_redis_hold *hold);
-/* A request with everything that identifies the hold. */
+/* Returns a request for @op, with the hold's keys, owner, id and lease filled in. */
 struct pawli_request pawli_redis_hold_request(const struct pawli_redis_hold *hold, enum pawli_op op,
                                               void (*done)(struct pawli_request *req));
 /* Records the token and passes the grant to the engine. */
 void pawli_redis_hold_granted(struct pawli_redis_hold *hold, const struct pawli_grant *grant);
 
-/* Raises @highest to @token. Ignores the token and returns false if it is more than a day ahead of
- * both that and the local wall clock: one wrong server clock must not raise all counters for good.
- */
+/* Raises @highest, which the client sends as the lower bound for new fencing tokens, to @token. If
+ * @token is more than a day ahead of both @highest and the local wall clock, ignores it and returns
+ * false: one server with a wrong clock must not push all later tokens into the future. */
 bool pawli_token_observe(uint64_t *highest, uint64_t token, int64_t now_us);
 
 /* ---- acquire.c. Functions without a comment implement struct pawli_backend. ---- */
 
 int pawli_redis_acquire(struct pawli_store *store, struct pawli_hold *base);
 void pawli_redis_cancel(struct pawli_store *store, struct pawli_hold *base, int result);
-/* Passes a notification to its waiter. sent_ns belongs to the request whose reply had it, and is 0
- * for a Pub/Sub message. */
+/* Delivers a handoff notification to the waiter that it names. If it came in a script's reply,
+ * @sent_ns is the send time of that request. For a Pub/Sub message, @sent_ns is 0. */
 void pawli_redis_notify(struct pawli_redis_store *store,
                         const struct pawli_notification *notification, int64_t sent_ns);
-/* Notifies the waiters of this client that a completed request may have admitted. */
+/* Call when @req has completed. Wakes this client's waiters to which its script may have handed the
+ * lock. */
 void pawli_redis_wake_waiters(struct pawli_redis_store *store, const struct pawli_request *req);
-/* A node (PAWLI_WAIT_SERVER_UP) or its subscriber (PAWLI_WAIT_SUBSCRIBED) has connected. */
+/* Lets all pending acquires continue after the command connection (PAWLI_WAIT_SERVER_UP) or the
+ * Pub/Sub connection (PAWLI_WAIT_SUBSCRIBED) has come up. */
 void pawli_redis_acquires_resume(struct pawli_redis_store *store, enum pawli_wait_event_kind kind);
 /* Ends all acquires, after the nodes were closed. */
 void pawli_redis_acquires_drop(struct pawli_redis_store *store);
@@ -158,7 +179,8 @@ void pawli_redis_send_after_releases(struct pawli_redis_hold *hold);
 /* Cancels the hold's current id and queue entry in the background, so that the hold can take a new
  * id. Without memory this does nothing, and a grant to the old id expires by itself. */
 void pawli_redis_tombstone_id(struct pawli_redis_hold *hold);
-/* Retries now, without waiting for the backoff. */
+/* Resends all failed releases at once, without waiting for their backoff. Call after a
+ * reconnect. */
 void pawli_redis_releases_retry(struct pawli_redis_store *store);
 /* Gives up on all releases, after the nodes were closed. */
 void pawli_redis_releases_drop(struct pawli_redis_store *store);

@@ -1,4 +1,4 @@
-/* See wait_queue.h. */
+/* Tracks this client's waiters for each lock, and sends their heartbeats. See wait_queue.h. */
 #include "backend/redis/lock/wait_queue.h"
 
 #include <stdbool.h>
@@ -25,14 +25,17 @@
 #include "util/timers.h"
 
 #define HEARTBEAT_NS (500 * PAWLI_NS_PER_MS)
-/* A heartbeat covers the first waiters of its lock. While a crowd is admitted, it covers more. */
+/* A heartbeat asks about the client's first COVERED_MIN waiters for a lock. If the last heartbeat
+ * found many grants, as when many readers enter together, it asks about up to COVERED_MAX. */
 #define COVERED_MIN 64
 #define COVERED_MAX 256
-#define MANY_QUEUES 1000 /* above this, heartbeats are sent half as often */
+/* A client that waits for more locks than this sends heartbeats half as often. */
+#define MANY_QUEUES 1000
 /* Limits a client that polls many locks to 5,000 polls per second. */
 #define POLL_SPACING_NS (200 * PAWLI_NS_PER_US)
 
-/* This client's waiters for one lock. Once it is empty, it only awaits its heartbeat's reply. */
+/* This client's waiters for one lock. It is freed when the last waiter leaves, or, if a heartbeat
+ * is in flight then, when its reply arrives. */
 struct pawli_wait_queue {
     struct pawli_redis_store *store;
     pawli_heartbeat_fn *on_heartbeat;
@@ -40,15 +43,16 @@ struct pawli_wait_queue {
     struct pawli_list waiters;
     struct pawli_timer timer;
     int64_t period_ns;
-    struct pawli_poll_pace pace; /* of the first waiter, if this client polls */
+    struct pawli_poll_pace pace; /* times the polls if the client has no Pub/Sub */
     struct pawli_request heartbeat;
-    /* NULL unless the heartbeat is in flight. A waiter may leave before the reply, so each item
-     * has a reference to its hold. */
+    /* The waiters that the heartbeat in flight asks about, or NULL if none is in flight. A waiter
+     * may leave before the reply, so each item keeps a reference to its hold. */
     struct pawli_heartbeat_item *items;
     int64_t heartbeat_started_ns;
-    int64_t full_heartbeat_due_ns; /* see heartbeat_size() */
-    bool repeat;                   /* send another one as soon as it completes */
-    size_t n_granted;              /* how many grants the last one found */
+    /* Until this time, heartbeats ask only about the few waiters that can have a grant. */
+    int64_t full_heartbeat_due_ns;
+    bool repeat;      /* send another heartbeat when the current one completes */
+    size_t n_granted; /* how many grants the last heartbeat found */
     int last_error;
 };
 
@@ -93,9 +97,10 @@ void pawli_waiter_drop_entry(struct pawli_redis_hold *hold)
 
 bool pawli_waiter_ensure_entry(struct pawli_redis_hold *hold, const struct pawli_node *node)
 {
-    /* A client that could not subscribe has queued under its polling name. Once it has subscribed,
-     * its heartbeats carry the other name, so that entry would look dead, and is replaced. The hold
-     * id stays the same, so the next attempt still finds a grant to the old entry. */
+    /* Keep an existing queue entry, unless it was made while the client was polling and the client
+     * has since subscribed. Heartbeats then carry a different subscriber name, so the server would
+     * take the old entry for dead. The new entry has the same hold id, so the next attempt still
+     * finds a grant to the old one. */
     if (pawli_waiter_has_entry(hold) && (hold->waiter.subscriber[0] != PAWLI_POLLING_PREFIX[0] ||
                                          node->subscriber_name[0] == PAWLI_POLLING_PREFIX[0]))
         return true;
@@ -104,9 +109,9 @@ bool pawli_waiter_ensure_entry(struct pawli_redis_hold *hold, const struct pawli
         return false;
     hold->waiter.subscriber = node->subscriber_name;
     hold->waiter.requested_ms = pawli_node_server_us(node, hold->base.started_ns) / 1000;
-    /* A handoff takes up to two replies. If they are slow, a lock that went to one waiter after
-     * another just before their timeouts would serve nobody. So the entry ends that much earlier.
-     */
+    /* Tell the server to skip this waiter from two round trips before its timeout, because a
+     * handoff can take that long. On a slow network, the lock could otherwise go to one waiter
+     * after another just as each gives up, and nobody would get to use it. */
     if (hold->base.deadline_ns != PAWLI_NEVER)
         hold->waiter.deadline_us =
             pawli_node_server_us(node, hold->base.deadline_ns) - 2 * pawli_node_latency_us(node);
@@ -141,7 +146,8 @@ static int64_t poll_delay_ns(struct pawli_wait_queue *queue, const struct pawli_
     return MAX(delay_ns, (int64_t)queue->store->queues.n * POLL_SPACING_NS);
 }
 
-/* req has the latest reply about this lock, or is NULL. */
+/* Sets the timer for the lock's next heartbeat. @req is the last completed request for the lock, or
+ * NULL. Its reply can bring the heartbeat forward, for example to when the lock expires. */
 static void schedule_heartbeat(struct pawli_wait_queue *queue, const struct pawli_request *req)
 {
     const struct pawli_reply *reply = req != NULL ? &req->reply : NULL;
@@ -171,19 +177,21 @@ static void apply_heartbeat(struct pawli_wait_queue *queue, const struct pawli_r
 {
     int code = pawli_is_error(req->reply.code) ? req->reply.code : waiter->code;
 
-    /* A waiter drops out when its client was silent for too long. Then the waiters behind it, which
-     * this heartbeat did not cover, have probably dropped out too. */
+    /* The server drops a waiter whose client was silent for too long. It has then probably also
+     * dropped the later waiters, which this heartbeat did not ask about. Check them at once. */
     if (code == PAWL_ENOTLOCKED)
         queue->repeat = true;
-    /* A waiter keeps an error until a later heartbeat covers it, and would report that error at its
-     * timeout although the server has recovered. */
+    /* After an error or a dropped waiter, make the next heartbeat ask about as many waiters as
+     * possible. A waiter keeps an error until a heartbeat asks about it again, and would report
+     * that error at its timeout although the server works again. */
     if (code == PAWL_ENOTLOCKED || pawli_is_error(code))
         queue->full_heartbeat_due_ns = 0;
     queue->on_heartbeat(waiter->arg, code, waiter, req);
 }
 
-/* The server grants in order. If the last waiter that a full heartbeat covers has the lock, those
- * behind it may have it too, and their provisional grants would expire before the next period. */
+/* Counts the grants that a heartbeat has found. If even the last waiter of a full-size heartbeat
+ * has the lock, later waiters may have it too, so another heartbeat follows at once. Their
+ * unconfirmed grants could expire if they had to wait for the periodic ones. */
 static void count_grants(struct pawli_wait_queue *queue, const struct pawli_request *req)
 {
     size_t n = req->reply.code == 0 ? req->heartbeat.n : 0;
@@ -222,8 +230,9 @@ static void on_heartbeat_reply(struct pawli_request *req)
         send_heartbeat(queue);
 }
 
-/* A waiter may have queued under the polling name just before its client subscribed. The server
- * keeps a free lock for it until a heartbeat with that name arrives. */
+/* Returns the subscriber name to send in a heartbeat, normally the client's current one. But the
+ * first waiter may have queued while the client was still polling, under a different name. The
+ * server keeps a free lock for that waiter until a heartbeat with the old name arrives. */
 static const char *heartbeat_name(const struct pawli_redis_hold *first,
                                   const struct pawli_node *node)
 {
@@ -353,8 +362,8 @@ bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on
         subscribe_to_slot(hold);
     }
     queue->period_ns = MIN(queue->period_ns, hold->base.lease_ms * PAWLI_NS_PER_MS / 4);
-    /* The server grants in the order of the tickets, and a heartbeat covers only the first waiters
-     * of this list. In another order, it could miss a grant. */
+    /* Keep the local list sorted by ticket, the order in which the server grants. A heartbeat asks
+     * only about the first waiters of this list, so in any other order it could miss a grant. */
     next = &queue->waiters;
     while (next->prev != &queue->waiters && waiter_at(next->prev)->ticket > hold->ticket)
         next = next->prev;
@@ -444,7 +453,9 @@ void pawli_wait_queue_record_grant_interval(const struct pawli_redis_hold *hold)
     const struct pawli_node *node;
     int64_t grant_interval_ns;
 
-    /* Only a hold that has waited is typical of a contended lock. Readers do not take turns. */
+    /* Measure only holds that had to wait, because only they are typical of a contended lock. Skip
+     * readers: they hold the lock together, so their hold time is not the time between two
+     * grants. */
     if (hold->ticket == 0 || hold->canceled || hold->base.mode == PAWL_MODE_SHARED)
         return;
     node = pawli_redis_node_of(hold);

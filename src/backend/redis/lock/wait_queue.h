@@ -17,14 +17,16 @@
 
 /* ---- A hold's entry in the server's queue (hold->waiter) ---- */
 
-/* Creates the entry, which all attempts with one hold id share. Returns false without memory. */
+/* Prepares hold->waiter, the queue entry that all attempts with this hold id send, and registers
+ * the hold for pawli_waiter_find(). Sends nothing. Returns false if out of memory. */
 bool pawli_waiter_ensure_entry(struct pawli_redis_hold *hold, const struct pawli_node *node);
 bool pawli_waiter_has_entry(const struct pawli_redis_hold *hold);
 /* Returns the hold that a handoff to @hold_id is for, or NULL. */
 struct pawli_redis_hold *pawli_waiter_find(struct pawli_redis_store *store, const char *hold_id);
-/* Hides the hold from pawli_waiter_find(). It keeps the entry, which a cancel must name. */
+/* Hides the hold from pawli_waiter_find(), so that it gets no more notifications. hold->waiter
+ * stays set, because a cancel request needs it to remove the entry from the server's queue. */
 void pawli_waiter_unregister(struct pawli_redis_hold *hold);
-/* Unregisters the hold and forgets its entry. */
+/* Hides the hold from pawli_waiter_find(), and clears hold->waiter. Sends nothing. */
 void pawli_waiter_drop_entry(struct pawli_redis_hold *hold);
 
 /* ---- The client's waiters for one lock (hold->queue) ---- */
@@ -38,9 +40,10 @@ typedef void pawli_heartbeat_fn(struct pawli_redis_hold *hold, int code,
 
 /* Includes the hold in its lock's heartbeats. Returns false without memory. */
 bool pawli_wait_queue_join(struct pawli_redis_hold *hold, pawli_heartbeat_fn *on_heartbeat);
-/* These two do nothing if the hold has not joined. A poll sends a heartbeat for the hold's lock
- * now, or right after the one in flight. Heartbeats continue until they have found all grants. */
+/* Removes the hold from its lock's heartbeats. Does nothing if it has not joined. */
 void pawli_wait_queue_leave(struct pawli_redis_hold *hold);
+/* Sends a heartbeat for the hold's lock now, or right after the one in flight. More follow until
+ * they have found all grants. Does nothing if the hold has not joined. */
 void pawli_wait_queue_send_heartbeat(struct pawli_redis_hold *hold);
 
 /* Names this client's first waiters in the release request of a hold, so that the server can hand
@@ -52,12 +55,14 @@ int64_t pawli_wait_queue_pending_since_ns(const struct pawli_wait_queue *queue);
 /* Returns the error of the last heartbeat, or 0. */
 int pawli_wait_queue_error(const struct pawli_wait_queue *queue);
 
-/* Call when a hold has been granted. Other waiters of its owner can now re-enter the lock, and only
- * a heartbeat that covers them finds that out. */
+/* Call when a hold has been granted. If its owner has other waiters for the same lock, they can now
+ * re-enter it. The server does not notify them, so this sends a heartbeat that asks about them. */
 void pawli_wait_queue_granted(const struct pawli_redis_hold *hold);
-/* Call when the work under a hold has ended. A client that polls learns how long turns take. */
+/* Call when a hold is released. A client without Pub/Sub uses the time for which it held the lock
+ * to estimate the time between two grants, and so to time its polls. */
 void pawli_wait_queue_record_grant_interval(const struct pawli_redis_hold *hold);
-/* Call after this client has released a hold of the lock @key. */
+/* Call after this client has released a hold of the lock @key. A client without Pub/Sub then checks
+ * at once whether its own waiters have got the lock. */
 void pawli_wait_queue_released(struct pawli_redis_store *store, const struct pawli_key *key);
 /* Call for each acquiring hold after a reconnect, in which messages may have been lost. The first
  * waiter of each lock sends a heartbeat. */

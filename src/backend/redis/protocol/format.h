@@ -9,23 +9,27 @@
 #define PAWLI_FORMAT_VERSION "v2"
 
 /* Result codes, in addition to those of pawl.h. */
-#define PAWLI_STALE_TOKEN 99 /* the token of a vote is not above the counter */
+#define PAWLI_STALE_TOKEN 99 /* Redlock: the proposed token is too low */
 #define PAWLI_QUEUED 100     /* the request is in the wait queue */
 
 #define PAWLI_TOKEN_MAX INT64_C(9007199254740991) /* 2^53 - 1 */
-#define PAWLI_RUN_ID_SIZE 41                      /* identifies a server process; with the NUL */
+#define PAWLI_RUN_ID_SIZE 41                      /* a server's run_id, including the NUL */
 #define PAWLI_DAY_US INT64_C(86400000000)
 
 /* TTL of a lock that was handed off, until its new holder confirms the grant. */
 #define PAWLI_PROVISIONAL_MS INT64_C(1500)
-/* Ends the notification of a handoff that has granted the full lease instead. */
+/* Appended to a handoff notification if the waiter has got its full lease, and need not confirm the
+ * grant. */
 #define PAWLI_FULL_LEASE_SUFFIX " full"
-/* The longest round trip that the wait queue allows for. */
+/* A client on a slow network reports its round-trip time, and the server waits that much longer
+ * before it considers the client's waiters dead. This is the upper limit. */
 #define PAWLI_MAX_LATENCY_US INT64_C(5000000)
 
-/* Starts the subscriber name of a client that cannot subscribe. */
+/* The subscriber name of a client starts with this if the client cannot use Pub/Sub, and polls
+ * instead. Scripts publish nothing to such a client. */
 #define PAWLI_POLLING_PREFIX "~"
-/* Ends the subscriber name of a cluster client, which may also have shard channels. */
+/* The subscriber name of a cluster client ends with this. Scripts then try to notify it with
+ * SPUBLISH, because PUBLISH is sent to every node. */
 #define PAWLI_SHARDED_SUFFIX ":"
 
 /* Waiter states in a heartbeat reply. */
@@ -37,7 +41,8 @@
 /* Why a recovery period started. */
 #define PAWLI_RECOVERY_NO_MARKER 1 /* the deployment may be new */
 #define PAWLI_RECOVERY_DATA_LOSS 2
-/* A cluster node keeps this many copies of its marker, under hash tags below PAWLI_MARKER_TAGS. */
+/* Resharding can move any key away, so a cluster node keeps this many copies of its recovery marker
+ * in different slots. Their hash tags are numbers below PAWLI_MARKER_TAGS. */
 #define PAWLI_MARKER_COPIES 8
 #define PAWLI_MARKER_TAGS 1000
 
@@ -52,7 +57,8 @@
 #define PAWLI_VOTE_RENEW 4
 #define PAWLI_VOTE_RESTORE 5
 #define PAWLI_VOTE_REPLACE 6
-/* How long a Redlock stays marked as contended. Longer than the lease of its gate. */
+/* How long a Redlock stays marked as contended, which makes new acquires queue behind the waiters.
+ * It must outlast the lease of the gate, the helper lock for which those waiters queue. */
 #define PAWLI_CONTENDED_MS 2000
 
 #endif

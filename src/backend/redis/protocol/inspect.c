@@ -25,7 +25,8 @@ enum { WAITER_MODE = PROCESS + 1, REQUESTED_MS };
 #define NUMBER_MAX (INT64_C(1) << 53)
 #define MIN_CLIENT_ID_LEN 4
 
-/* Any client may have written the record, so a missing or out-of-range number reads as 0. */
+/* Returns element @i of @array as a number from 0 to @max. Any Redis client may have written the
+ * data, so a missing or out-of-range value is returned as 0 and is not an error. */
 static int64_t number_at(const redisReply *array, size_t i, int64_t max)
 {
     long long number = 0;
@@ -90,7 +91,8 @@ static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int
         holder->held_ms = MAX(now_ms - holder->since_ms, 0); /* the clock may have been set back */
     } else if (!looks_like_an_owner(owner->str)) {
         info->kind = PAWL_KIND_AMBIGUOUS;
-        holder->count = 1; /* the value may be a secret */
+        /* The key may be application data and its value a secret, so do not show the real value. */
+        holder->count = 1;
     }
     return true;
 }

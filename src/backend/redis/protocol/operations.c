@@ -31,8 +31,9 @@
 static const struct {
     const struct pawli_script_text *script;
     enum pawli_priority priority;
-    /* It can grant or prolong a lock, so only the true primary may run it. A release that is lost
-     * in a failover only delays others. */
+    /* The operation can grant or prolong a lock, so it may run only on a server that is confirmed
+     * as the primary. A release needs no such check: losing it in a failover only delays the
+     * waiters. */
     bool may_grant;
 } operations[PAWLI_OPS] = {
     [PAWLI_OP_ACQUIRE] = { &pawli_script_acquire, PAWLI_PRIORITY_OTHER, true },
@@ -45,7 +46,8 @@ static const struct {
     [PAWLI_OP_RECLAIM] = { &pawli_script_reclaim, PAWLI_PRIORITY_RENEW, true },
     [PAWLI_OP_INIT] = { &pawli_script_init, PAWLI_PRIORITY_OTHER, true },
     [PAWLI_OP_VOTE] = { &pawli_script_vote, PAWLI_PRIORITY_OTHER, true },
-    /* It can start a recovery, which must not happen before the node is confirmed. */
+    /* REFRESH grants nothing, but it can start a recovery period. That period must not start before
+     * the server is confirmed as the primary, so may_grant is set. */
     [PAWLI_OP_REFRESH] = { &pawli_script_refresh, PAWLI_PRIORITY_OTHER, true },
     [PAWLI_OP_COMMAND] = { NULL, PAWLI_PRIORITY_OTHER, false },
 };
@@ -82,9 +84,9 @@ bool pawli_request_needs_acks(const struct pawli_request *req)
 
     switch (req->op) {
     case PAWLI_OP_ACQUIRE:
-        /* A primary that is cut off from its replicas keeps the grants that it could not confirm.
-         * It would report such a lock as busy although nobody holds it, so that reply needs the
-         * replicas too. */
+        /* A busy or queued reply must wait for the replicas, like a grant. A primary that is cut
+         * off from them still stores grants that were never acknowledged, and would report those
+         * locks as busy although nobody holds them. */
         return req->reply.code == 0 || req->reply.code == PAWL_EBUSY ||
                req->reply.code == PAWLI_QUEUED;
     case PAWLI_OP_RENEW:
@@ -106,12 +108,13 @@ bool pawli_request_needs_acks(const struct pawli_request *req)
 
 /* ---- Encoding ---- */
 
-#define TEXT_SIZE 512 /* more than an owner and an id, or two numbers and the holder info */
+/* A buffer size that fits "<owner>:<hold id>", or the lease terms with the holder info. */
+#define TEXT_SIZE 512
 
 /* A list of texts that ends with NULL. */
 #define TEXTS(...) ((const char *const[]){ __VA_ARGS__, NULL })
 
-/* A request that is being encoded, with those in its batch. */
+/* The state for encoding one script call: a request, and any others that are batched with it. */
 struct call {
     struct pawli_command cmd;
     const struct pawli_request *req;
@@ -145,8 +148,10 @@ static void begin_script(struct call *call, size_t n_keys, size_t n_args)
     pawli_command_text(&call->cmd, PAWLI_DECIMAL(n_keys));
 }
 
-/* Waiters under an unknown prefix must not be reported as none, so this names every possible queue.
- * All of them begin with this client's prefix and are in the lock's hash slot. */
+/* Encodes a call of inspect.lua. The name of the wait queue depends on the waiters' key prefix,
+ * which can be longer than this client's. To find them anyway, the call passes the queue's name for
+ * every possible prefix. All these keys begin with this client's prefix, and are in the lock's
+ * slot. */
 static void put_inspect(struct call *call, const struct pawli_request *req)
 {
     const struct pawli_key *key = req->key;
@@ -160,8 +165,9 @@ static void put_inspect(struct call *call, const struct pawli_request *req)
         pawli_command_arg(&call->cmd, queue, pawli_key_queue_name(key, len, queue));
 }
 
-/* In a cluster the marker is in another slot than the lock, so it cannot be a declared key. The
- * lock's name takes its place, and the script finds the marker: see lua/lib/recovery.lua. */
+/* Appends the key of the recovery marker, if there is a recovery period. In a cluster, the marker
+ * is in another slot than the lock, and declaring it would fail with CROSSSLOT. The lock's key is
+ * sent as a placeholder there, and the script finds the marker itself (lua/lib/recovery.lua). */
 static void put_marker_key(struct call *call)
 {
     const struct pawli_request *req = call->req;
@@ -183,7 +189,8 @@ static bool batch_has_one_lock(const struct pawli_request *req)
     return true;
 }
 
-/* @n_args is for one request. Each further request of a batch adds one. */
+/* Begins a script call, and appends the keys of each lock in the batch. @n_args is the number of
+ * arguments for a single request; each further request of a batch adds one. */
 static void begin_with_lock_keys(struct call *call, size_t n_args)
 {
     const struct pawli_request *req = call->req;
@@ -237,7 +244,7 @@ static int64_t first_ttl_ms(const struct pawli_hold_args *hold)
     return hold->max_lifetime_ms > 0 ? MIN(hold->max_lifetime_ms, hold->lease_ms) : hold->lease_ms;
 }
 
-/* See lua/lib/hold.lua. */
+/* Appends a hold as one script argument of NUL-terminated fields. lua/lib/hold.lua lists them. */
 static void put_hold(struct pawli_command *cmd, const struct pawli_hold_args *hold)
 {
     const struct pawli_waiter_args *waiter = &hold->waiter;
@@ -254,8 +261,9 @@ static void put_hold(struct pawli_command *cmd, const struct pawli_hold_args *ho
                                PAWLI_DECIMAL(hold->limit), PAWLI_DECIMAL(waiter->requested_ms)));
 }
 
-/* Deletes the two fields of a plain record: see lua/lib/record.lua. With EXISTS first, a waiter
- * could join between the two commands, and nobody would hand it the lock. So HDEL goes first.
+/* Encodes a release without a script: HDEL of the lock's two fields, then EXISTS on its wait queue.
+ * In the opposite order, a waiter could join between the two commands, and the client would not
+ * know that it must hand the lock to that waiter.
  * model: release/plain */
 static void put_plain_release(struct pawli_command *cmd, const struct pawli_request *req)
 {
@@ -436,14 +444,14 @@ int pawli_switchover_encode(const char *prefix, const struct pawli_tenure *tenur
 enum element {
     END,
     TOKEN,
-    OTHER_TOKEN, /* of another holder or of the counter; may be 0 */
+    OTHER_TOKEN, /* another holder's token, or the node's token counter; may be 0 */
     HOLDS,
     HOLDS_LEFT,
     TTL,
-    PTTL, /* negative without an expiry or a key */
+    PTTL, /* as from PTTL: -1 without an expiry, -2 without a key */
     LIFETIME,
     TICKET,
-    POSITION, /* an array for a client that polls */
+    POSITION, /* 1 if this client's waiter is first; an array if the client polls */
     FOREIGN,  /* the PTTL of a key that is not a pawl lock; otherwise absent */
     RECOVERY_MS,
     NUMBER, /* only for an error message */
@@ -456,7 +464,8 @@ enum element {
 #define FIRST_ELEMENT 2
 #define PTTL_NO_KEY (-2)
 
-/* The valid array replies. */
+/* The array replies that scripts may send. For each operation and result code, the table lists the
+ * elements after the code and the server time. Any other array is a protocol error. */
 static const struct reply_format {
     unsigned ops;
     int code;
@@ -498,7 +507,8 @@ static int64_t int_at(const redisReply *array, size_t i)
     return array->element[i]->integer;
 }
 
-/* The client computes with server times, and a token is at least the time. */
+/* Returns whether @number is a valid server time in microseconds. The limit keeps arithmetic on it
+ * from overflowing. It is the limit for tokens, because a token is at least the server time. */
 static bool is_time(int64_t number)
 {
     return number >= 0 && number <= PAWLI_TOKEN_MAX;
@@ -528,7 +538,8 @@ bool pawli_notification_parse(const char *text, size_t len, struct pawli_notific
     return true;
 }
 
-/* See describe_position in lua/lib/queue.lua. The lock's PTTL has been read. */
+/* Decodes the queue position that a polling client gets: {waiters ahead, age of the grant in ms}.
+ * out->ttl_ms must already be set, because it shows whether the lock has a holder. */
 static bool read_position(struct pawli_reply *out, const redisReply *item)
 {
     if (!is_int(item, 0) || !is_int(item, 1) || int_at(item, 0) < 0 || int_at(item, 1) < 0)
@@ -614,7 +625,9 @@ static bool read_array(struct pawli_request *req, const redisReply *reply)
     return req->reply.code != PAWL_ENOTREADY || req->recovery != NULL;
 }
 
-/* In the common cases, a script replies with only the server time. */
+/* Decodes the short reply that scripts send in the common cases: one integer, the server time. For
+ * an acquire it is also the token, or, if negative, minus the queue ticket. Returns false if the
+ * reply is invalid. */
 static bool read_time(struct pawli_request *req, int64_t number)
 {
     struct pawli_reply *out = &req->reply;
@@ -661,7 +674,8 @@ static bool read_waiter_states(struct pawli_request *req, const redisReply *repl
     return true;
 }
 
-/* The reply lists only the locks that did not get exactly their lease. */
+/* Sets the result of each renewal in a batch. The reply lists only the exceptions: a lock that it
+ * does not mention was renewed for exactly the requested lease. */
 static bool read_renewals(struct pawli_request *req, const redisReply *reply)
 {
     for (size_t i = 0; i < req->renew.n; i++) {
@@ -725,7 +739,8 @@ static void describe_error(const struct pawli_request *req, const redisReply *re
         describe_recovery(req, int_at(reply, FIRST_ELEMENT + 1), detail, detail_len);
 }
 
-/* @error is an error reply, or the text of an error that a script has caught. */
+/* Converts a Redis error into a result code in @out and a message in @detail. @error is an error
+ * reply, or the text of an error that a script has caught. */
 static int read_server_error(struct pawli_reply *out, const redisReply *error, char *detail,
                              size_t detail_len)
 {

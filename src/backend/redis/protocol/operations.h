@@ -16,26 +16,33 @@
 #include "util/buf.h"
 #include "util/random.h"
 
-/* Server times for a call, in microseconds. */
+/* The timing values that are needed to encode a request. Points in time are on the server's
+ * clock. */
 struct pawli_redis_times {
-    int64_t not_after_us;              /* an acquire that arrives later is rejected */
-    int64_t tombstone_us;              /* until when earlier requests with the hold id may arrive */
-    int64_t latest_us;                 /* the latest time in any reply */
-    int64_t latency_us;                /* see pawli_node_latency_us() */
+    int64_t not_after_us; /* an acquire that arrives later is rejected */
+    /* A release that cancels a hold id makes the server reject that id until this time, when the
+     * deadlines of all earlier requests have passed. */
+    int64_t tombstone_us;
+    int64_t latest_us;                 /* the highest server time seen in any reply */
+    int64_t latency_us;                /* the round-trip time if it is slow, otherwise 0 */
     const struct pawli_tenure *tenure; /* needed only with a recovery period */
 };
 
+/* Returns whether @req is a release that is sent as HDEL and EXISTS instead of a script. */
 bool pawli_request_is_plain_release(const struct pawli_request *req);
-/* While a batch is encoded: its next request, or NULL. */
+/* Returns the next request that shares a script call with @req, or NULL. Valid only while the batch
+ * is being encoded. */
 struct pawli_request *pawli_request_next_in_batch(const struct pawli_request *req);
 enum pawli_priority pawli_request_priority(const struct pawli_request *req);
 /* Tests whether the request can grant or prolong a lock. */
 bool pawli_request_may_grant(const struct pawli_request *req);
-/* Tests whether the decoded reply counts only once the replicas have the server's writes. */
+/* With replica_acks: returns whether the decoded reply to @req must be held back until the replicas
+ * have acknowledged the primary's writes. */
 bool pawli_request_needs_acks(const struct pawli_request *req);
 
-/* Appends the command: EVAL if @with_text, otherwise EVALSHA. A plain release has two commands,
- * HDEL and EXISTS, and so has a request after ASKING. Returns 0 or PAWL_ENOMEM. */
+/* Appends the Redis command for @req to @buf: EVAL if @with_text, otherwise EVALSHA. Two cases
+ * append two commands: a release without a script (HDEL and EXISTS), and a request that follows an
+ * ASK redirect (ASKING first). Returns 0 or PAWL_ENOMEM. */
 int pawli_request_encode(const struct pawli_request *req, const struct pawli_redis_times *times,
                          bool with_text, struct pawli_buf *buf);
 
@@ -45,12 +52,15 @@ int pawli_request_encode(const struct pawli_request *req, const struct pawli_red
 int pawli_request_decode(struct pawli_request *req, const redisReply *reply, char *detail,
                          size_t detail_len);
 
-/* For pawli_request_decode(), with the same results: reads a successful reply of inspect.lua. */
+/* Converts a successful reply of inspect.lua into a new pawl_lock_info, which the caller frees.
+ * Returns 0, PAWL_EPROTOCOL or PAWL_ENOMEM. */
 int pawli_redis_read_info(const redisReply *reply, const struct pawli_key *key,
                           struct pawl_lock_info **ret_info);
 /* Whether this field marks a hash as a lock of pawl, in any format version, or of Redisson. */
 bool pawli_redis_is_lock_field(const char *field);
-/* Takes the replies to a plain release. Returns false if @req must be sent again, as a script. */
+/* Evaluates a release without a script, from the replies to its HDEL (@n_deleted) and to EXISTS on
+ * the wait queue (@n_queues). Returns true if the lock is released and nobody waits. Otherwise the
+ * caller must send @req again, which then uses the release script. */
 bool pawli_plain_release_decode(struct pawli_request *req, int64_t n_deleted,
                                 const redisReply *n_queues);
 
@@ -60,8 +70,9 @@ bool pawli_notification_parse(const char *text, size_t len, struct pawli_notific
 
 /* Appends the permission check, lua/probe.lua. Returns 0 or PAWL_ENOMEM. */
 int pawli_probe_encode(const char *prefix, struct pawli_buf *buf);
-/* Appends lua/switchover.lua. @slot is one that the node serves. @witness_info may be NULL. Returns
- * 0 or PAWL_ENOMEM. */
+/* Appends a call of lua/switchover.lua, which ends a recovery period after a lossless failover.
+ * @slot is any hash slot of the node. @witness_info is the old primary's INFO output, or NULL if
+ * that server has not been found yet. Returns 0 or PAWL_ENOMEM. */
 int pawli_switchover_encode(const char *prefix, const struct pawli_tenure *tenure, uint16_t slot,
                             const char *witness_info, struct pawli_buf *buf);
 

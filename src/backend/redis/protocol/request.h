@@ -17,8 +17,9 @@
 #include "backend/redis/protocol/keys.h"
 #include "util/random.h"
 
-/* Each comment gives "arguments -> reply codes (reply members)". Any request can also fail with an
- * error. operations.c has the script and the wire format of each operation. */
+/* The operations that a request can perform. In each comment, the left of "->" names the members of
+ * pawli_request to fill in. The right lists the possible reply codes, with the members of
+ * pawli_reply that they set in parentheses. Any request can also fail with an error. */
 enum pawli_op {
     /* hold, acquire -> 0 (token, count, ttl_ms, hard_deadline_ms), PAWL_EBUSY or PAWLI_QUEUED
      * (ttl_ms, ticket, is_first), PAWL_ENOTHELD if the id has a tombstone */
@@ -39,8 +40,9 @@ enum pawli_op {
 };
 #define PAWLI_OPS (PAWLI_OP_COMMAND + 1)
 
-/* What a hold's entry in the wait queue adds to it. The whole entry identifies the waiter, so it
- * must be the same in every request with one hold id. Times are server times. */
+/* The additional arguments of a hold that waits in the server's queue. They become part of its
+ * member in the sorted set, so they must be identical in all requests with one hold id, or the
+ * server would not find the waiter. Times are on the server's clock. */
 struct pawli_waiter_args {
     const char *subscriber; /* NULL: the hold does not wait */
     int64_t deadline_us;    /* 0: no wait timeout */
@@ -58,12 +60,13 @@ struct pawli_hold_args {
     int64_t max_lifetime_ms; /* counted from the grant; 0: unlimited */
     uint64_t token;
     struct pawli_waiter_args waiter;
-    /* "<hold id>:<mode>:<handles> " for each hold of the lease. RECLAIM restores these holds, and
-     * a renewal stores their numbers of handles. May be NULL. */
+    /* All holds that this client has of the lock with this owner, each as "<hold
+     * id>:<mode>:<re-entry count> ". RECLAIM restores these holds, and a renewal stores their
+     * counts. May be NULL. */
     const char *holds;
 };
 
-/* A release also cancels a wait. */
+/* The arguments of PAWLI_OP_RELEASE, which releases a held lock or cancels a wait. */
 struct pawli_release_args {
     int64_t min_hold_ms; /* keep the lock this long after the grant */
     bool tombstone;      /* reject an acquire with this hold id that is still in flight */
@@ -81,9 +84,11 @@ struct pawli_renew_item {
     const char *owner;
     uint64_t token;
     int64_t lease_ms;
-    bool within_lifetime; /* the lease ends before the maximum lifetime, even after a delay */
-    char *holds;          /* as in pawli_hold_args */
-    void *arg;            /* for the caller */
+    /* True if the new lease ends before the hold's maximum lifetime even if the request is delayed.
+     * The script may then skip that check. */
+    bool within_lifetime;
+    char *holds; /* changed re-entry counts (see pawli_hold_args), or NULL */
+    void *arg;   /* for the caller */
     /* Result: 0 (with ttl_ms), PAWL_ELOST_TAKEN or PAWL_ELOST_REVOKED. */
     int code;
     int64_t ttl_ms;
@@ -91,7 +96,9 @@ struct pawli_renew_item {
 
 /* One waiter of a HEARTBEAT. */
 struct pawli_heartbeat_item {
-    char hold_id[PAWLI_ID_LEN + 1]; /* for hold.id, because a waiter can change its id */
+    /* The storage for hold.id. It is a copy, because the waiter can get a new id while the
+     * heartbeat is in flight. */
+    char hold_id[PAWLI_ID_LEN + 1];
     struct pawli_hold_args hold;
     void *arg; /* for the caller */
     /* Result: PAWLI_QUEUED, 0 (granted, with token and ttl_ms) or PAWL_ENOTLOCKED. */
@@ -100,48 +107,68 @@ struct pawli_heartbeat_item {
     int64_t ttl_ms;
 };
 
-/* The URL parameter recovery_period. See lua/lib/recovery.lua. */
+/* The client's setting for the recovery period: the time for which a server grants no locks after
+ * it may have lost some. See lua/lib/recovery.lua. */
 struct pawli_recovery {
-    int64_t period_ms;  /* 0: disabled */
-    bool follows_store; /* the URL has no period, so the store's applies, and no lease is capped */
+    int64_t period_ms; /* 0: disabled */
+    /* True if the URL has no recovery_period. The client then adopts the period that it finds on
+     * the server, and does not shorten its leases to fit. */
+    bool follows_store;
     char marker[PAWL_NAME_MAX];
 };
 
-/* A tenure is a server's time as the primary. This is what a topology knows about it. */
+/* What the client can prove about a server's time as the primary (its tenure). The topology keeps
+ * this up to date, and the node refuses grants outside it, when the server may have been
+ * replaced. */
 struct pawli_tenure {
-    int64_t epoch;         /* of the sentinels' configuration, or -1 */
-    int64_t age_ms;        /* no other server has been in use for at least so long */
-    int64_t margin_ms;     /* how long clients may use an old primary after another has left it */
-    int64_t down_after_ms; /* of the sentinels */
-    /* In a cluster, the first two parts of a location in lua/lib/marker.lua. Otherwise "". */
+    int64_t epoch;  /* the sentinels' configuration epoch, or -1 */
+    int64_t age_ms; /* For at least this long, this server has been the only primary in use. */
+    /* After the first client has switched to a new primary, other clients may keep using the old
+     * one for this long. */
+    int64_t margin_ms;
+    int64_t down_after_ms; /* the sentinels' down-after-milliseconds */
+    /* In a cluster, the hash tags under which scripts look for this node's recovery marker: the
+     * first two parts of a location (see lua/lib/marker.lua). Otherwise "". */
     char marker_tags[(PAWLI_MARKER_COPIES + 2) * sizeof "ffff"];
     int64_t until_ns; /* after this time, the node requests and accepts no grants or renewals */
-    int64_t until_real_ns;          /* the same on the wall clock, unless until_ns is PAWLI_NEVER */
-    char run_id[PAWLI_RUN_ID_SIZE]; /* nor does it from another process than this; "": any */
-    int error;                      /* the result and the message for those cases */
+    /* until_ns on the wall clock. Not used if until_ns is PAWLI_NEVER. */
+    int64_t until_real_ns;
+    /* Grants and renewals are accepted only from the server process with this run id. "" accepts
+     * any process. */
+    char run_id[PAWLI_RUN_ID_SIZE];
+    /* The error, and its message, for a request that is refused because of until_ns or run_id. */
+    int error;
     char detail[PAWLI_REDIS_DETAIL];
 };
 
 /* What a script reports to a waiter, in a reply or in a Pub/Sub message. */
 struct pawli_notification {
     char hold_id[PAWLI_ID_LEN + 1];
-    uint64_t token;      /* of a handoff; 0: the waiter is next, and should send a heartbeat */
-    bool has_full_lease; /* otherwise the grant is provisional */
+    /* The fencing token of the grant. 0 means that nothing was granted yet: the waiter is next, and
+     * should send a heartbeat. */
+    uint64_t token;
+    /* If false, the grant has only a short TTL, and the waiter must confirm it with a heartbeat. */
+    bool has_full_lease;
 };
 
-/* Where the first waiter of a client that polls stands in the queue. */
+/* A waiter's position in the server's queue. The server reports it to clients without Pub/Sub,
+ * which use it to time their next poll. */
 struct pawli_position {
     bool is_known;
-    int64_t n_ahead; /* the waiters before it, and one more if the lock is held */
+    int64_t n_ahead; /* waiters ahead, plus one if the lock is held */
     int64_t held_ms; /* for how long the holder has had the lock; 0 if unknown */
 };
 
 struct pawli_reply {
     int code;
-    const char *detail;      /* explains an error, or NULL; valid until done returns */
-    const char *busy_detail; /* static; NULL unless a key that is not a pawl lock is in the way */
+    const char *detail; /* explains an error, or NULL; valid until done returns */
+    /* A static message if the lock is busy because of a key that pawl did not write. Otherwise
+     * NULL. */
+    const char *busy_detail;
     int64_t ttl_ms;
-    int64_t hard_deadline_ms; /* time left of an earlier grant; 0: not reported */
+    /* After a re-entry or a retry: how much is left of the existing grant's maximum lifetime. 0 if
+     * it is unlimited or not reported. */
+    int64_t hard_deadline_ms;
     uint64_t token;
     int count;
     int64_t recovery_ms; /* with ENOTREADY: the rest of a recovery period, or 0 */
@@ -151,11 +178,14 @@ struct pawli_reply {
     struct pawli_position position;
     const char *server_error;     /* the raw error text, or NULL; valid until done returns */
     const struct redisReply *raw; /* COMMAND: the reply, even an error; valid until done returns */
-    struct pawli_notification handoff; /* to another waiter of this client, unless the token is 0 */
-    struct pawl_lock_info *info;       /* the caller frees it */
+    /* A grant that the script has made to a waiter of this client. Its token is 0 if there is
+     * none. */
+    struct pawli_notification handoff;
+    struct pawl_lock_info *info; /* the caller frees it */
 };
 
-/* What a cluster's redirects have done to a request. */
+/* The state of a request that a cluster has redirected, or that is retried during a slot
+ * migration. */
 struct pawli_routing {
     bool asking;        /* send ASKING first */
     bool lock_key_only; /* RELEASE: leave the wait queue alone */
@@ -165,25 +195,32 @@ struct pawli_routing {
 
 #define PAWLI_SUCCESSORS_MAX 8
 
-/* The caller keeps it, and everything it points to, until done has run. */
+/* One request to a Redis server. The caller must keep the struct, and everything that it points to,
+ * valid until the done callback has run. */
 struct pawli_request {
     /* Set by the caller. */
     enum pawli_op op;
-    bool skip_recovery;          /* the lock has no queue and is never reclaimed */
-    bool own_prefix_only;        /* INSPECT: do not look for the queues of longer prefixes */
-    bool holders_only;           /* INSPECT: for PAWLI_QUERY_HOLDERS */
+    /* Omit the check for a recovery period. Redlock's releases set this, because they hand the lock
+     * to no waiter, and their locks are never reclaimed. */
+    bool skip_recovery;
+    /* INSPECT: look for waiters only under this client's key prefix, not under longer ones. */
+    bool own_prefix_only;
+    bool holders_only;           /* INSPECT: do not read the waiters */
     const struct pawli_key *key; /* selects the node; NULL for COMMAND */
     const char *subscriber;      /* this client's name in wait queues, or NULL */
     int64_t deadline_ns;         /* the server grants nothing after this local time; 0: none */
-    /* The hold ids of the waiters that may be handed the full lease, separated by spaces. A RELEASE
-     * can name several, and a HEARTBEAT one. */
+    /* The hold ids of this client's next waiters, separated by spaces. The request shows that the
+     * client is running, so the server may hand them the full lease without a confirmation. A
+     * RELEASE can name several, and a HEARTBEAT one. */
     char successor_ids[PAWLI_SUCCESSORS_MAX * (PAWLI_ID_LEN + 1)];
     struct pawli_hold_args hold;
     union {
         struct pawli_release_args release;
         struct {
             uint64_t ticket; /* queue position to resume; 0: join at the end */
-            bool alone;      /* do not batch it: another lock may have aborted the last attempt */
+            /* Do not batch this request. Its last attempt may have failed because another lock in
+             * the same batch aborted the script. */
+            bool alone;
         } acquire;
         struct {
             struct pawli_renew_item *items;
@@ -206,7 +243,7 @@ struct pawli_request {
         } init;
         struct {
             unsigned action;        /* PAWLI_VOTE_* */
-            const char *sibling_id; /* the hold id that replaces this one, or NULL */
+            const char *sibling_id; /* VOTE_REPLACE: the hold id to store instead */
         } vote;
         struct {
             bool uses_locks;
@@ -216,8 +253,8 @@ struct pawli_request {
             size_t argc;
         } command;
     };
-    /* Exactly once per submitted request, unless it was withdrawn; never from inside submit. The
-     * request may be submitted again from here. */
+    /* Called exactly once for each submitted request that is not withdrawn, and never from inside
+     * the submitting call. The callback may submit the request again. */
     void (*done)(struct pawli_request *req);
 
     /* Set by pawli_redis_send(). */
@@ -234,11 +271,14 @@ struct pawli_request {
     struct pawli_pipeline_call call;
     unsigned resent;
     bool awaits_replicas;
-    int64_t replication_offset; /* that the replicas must reach; INT64_MAX until it is known */
+    /* With replica_acks: the offset that the replicas must acknowledge before the reply is
+     * delivered. INT64_MAX until it is known. */
+    int64_t replication_offset;
 };
 
-/* An ACL such as "~order:* ~pawl:*" denies the queues of other prefixes, and with them the whole
- * inspection. Returns whether to send the request again, now without those queues. */
+/* Returns true if a denied INSPECT should be sent again, and restricts it to this client's key
+ * prefix. An inspection normally names the lock's wait queue under every possible prefix. An ACL
+ * such as "~order:* ~pawl:*" forbids some of those keys, so Redis rejects the whole script. */
 static inline bool pawli_narrow_inspection(struct pawli_request *req)
 {
     if (req->op != PAWLI_OP_INSPECT || req->reply.code != PAWL_ENOPERM || req->own_prefix_only)
@@ -253,9 +293,10 @@ struct pawli_node_events {
     void (*state)(void *arg, int code, const char *detail);
     /* The server's clock stepped, so leases may end earlier than expected. */
     void (*clock_jump)(void *arg, int64_t by_ms);
-    /* Another server process may have taken over. Its clock is ahead by clock_lead_ms, or 0. */
+    /* The server may have restarted or failed over, and lost locks. @clock_lead_ms is how far the
+     * new server's clock is ahead of the old one's, or 0. */
     void (*failover)(void *arg, int64_t clock_lead_ms);
-    /* The subscriber connected or disconnected. */
+    /* The Pub/Sub connection has come up or gone down. */
     void (*subscriber)(void *arg, bool up);
     void (*notified)(void *arg, const struct pawli_notification *notification);
     void *arg;

@@ -2,10 +2,13 @@
 -- docs/protocol.md explains the steps. tools/embed.py expands imports and constants.
 -- The "model" comments name the matching steps in tests/model.
 --
--- A call has one or more requests. Each has one argument and five keys, but if all name the same
--- lock, its keys may be sent only once. Each gets one of these replies, several as an array.
---   token    granted with the full lease; the token is the time (an integer is the cheapest reply)
---   -ticket  queued behind other waiters
+-- A call is a batch of one or more requests. Each request has one argument, its encoded hold (see
+-- lib/hold.lua), and five keys: the lock, queue, heartbeats, tombstones and token counter. If all
+-- requests name the same lock, the keys may be sent only once.
+--
+-- Each request gets one of these replies. The replies of several requests form an array.
+--   token    granted with the full lease, and the token is also the server time
+--   -ticket  queued behind other waiters, with this score
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: not reported)}
 --   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue,
 --    ttl_ms again if the key is not a pawl lock}
@@ -17,12 +20,15 @@
 local n_requests = #ARGV - 1
 local keys_per_request = #KEYS < 10 and 0 or 5
 local marker = #KEYS % 5 == 1 and KEYS[#KEYS]
--- Redis handles one packed argument faster than five short ones.
+-- The values that all requests share come as one NUL-separated argument, which Redis handles faster
+-- than five short ones.
 local settings, not_after_us, min_token, old_ticket, latency_us = struct.unpack('sssss', ARGV[1])
 
 --@import server_time
 local now_us, now_text = server_time()
 local refusal
+-- Reject a request that arrives after its deadline. The client may have given up, and would never
+-- release the lock.
 -- model: exactly_once/late
 if now_text > not_after_us then
   refusal = {PAWL_EDEADLINE, now_us}
@@ -34,7 +40,8 @@ end
 
 local replies = {}
 
--- Returns the reply to a request. If later requests share its write, it also sets their replies.
+-- Handles the request with this index in the batch, and returns its reply. If it grants or queues
+-- later requests in the same write, it stores their replies in replies.
 local function acquire(index)
   if refusal then return refusal end
   local first_key, entry = keys_per_request * (index - 1) + 1, ARGV[index + 1]
@@ -53,10 +60,12 @@ local function acquire(index)
     return token == now_text and now_us or {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
   end
 
-  -- The requests of a batch share one server time, but each waiter needs a ticket of its own.
+  -- A ticket is a waiter's score in the queue, normally the server time. All requests of a batch
+  -- have the same time, so add the index to keep them in order.
   local ticket = now_us + index - 1
 
-  -- The common cases under contention.
+  -- The fast paths under contention: if the lock is held and others already wait, join the queue
+  -- with as few commands as possible.
   local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
   local may_join = n_keys == 2 and subscriber ~= '' and old_ticket == '0' and latency_us == '0' and
                    not polls
@@ -75,7 +84,7 @@ local function acquire(index)
     if replies[index] then return replies[index] end
   end
 
-  -- The general case.
+  -- No fast path applies, so read the lock record and apply all rules.
   --@import new_context, parse_hold, new_record, has_room, find_holder
   local keys = {unpack(KEYS, first_key, first_key + 4)}
   local context = new_context(keys, subscriber, 0, min_token, now_us, now_text)
@@ -98,7 +107,8 @@ local function acquire(index)
     if failure then return failure end
   end
 
-  -- Waiters go first. One of them may be an earlier attempt of this request.
+  -- If the lock has room, serve the queue first, so that this request overtakes no waiter. If this
+  -- request is a retry, its own earlier queue entry may get the grant here.
   local is_first = has_room(record)
   if is_first and has_other_keys then
     --@import serve_queue, read_record
@@ -107,7 +117,8 @@ local function acquire(index)
     record = read_record(lock, now_us)
   end
 
-  -- Only a semaphore has a limit, so this also detects a conflict of modes.
+  -- Reject a request whose limit differs from that of the holders. Other modes have limit 0, so
+  -- this also rejects mixing a semaphore with a mutex or a read-write lock.
   if record.size > 0 and not record.foreign and hold.limit ~= record.limit then
     return {PAWL_EMODE, now_us, record.mode + 0, record.limit + 0}
   end

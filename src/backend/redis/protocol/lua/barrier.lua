@@ -1,10 +1,12 @@
--- Makes a replicated write that leaves nothing behind. WAIT covers only the writes up to its own
--- connection's last one, so without this it could succeed at once.
+-- For replica_acks: makes a replicated write that leaves no key behind. The client then sends WAIT
+-- on the same connection. WAIT covers only the writes up to its connection's last one, so without
+-- this write it could succeed before the replicas have the locks from other connections.
 --
 -- Replies with an error, or with:
 --   {replication ID, the primary's replication offset,
 --    the offset that n_acks replicas have acknowledged, or -1 if fewer are online}
--- The key is not declared: its hash slot may be migrating, and any slot of this server will do.
+-- The temporary key is not passed in KEYS, so that the script can try other hash slots if the first
+-- one is migrating. Any slot of this server will do.
 local prefix, slot_tag = ARGV[1], ARGV[2]
 local other_slots_to_try, n_acks = tonumber(ARGV[3]), tonumber(ARGV[4])
 

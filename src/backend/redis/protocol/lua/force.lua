@@ -1,5 +1,6 @@
--- An operator takes a lock from its holders. By default they are revoked: renewals fail, so a
--- holder learns of the loss before its lease ends. An immediate force-release removes them.
+-- Force-release: an operator takes a lock away from its holders. By default they are marked as
+-- revoked. Their renewals then fail, so they learn of the loss before the lease ends and the lock
+-- passes on. With immediate, they are removed at once.
 --
 -- Replies:
 --   {PAWL_OK or PAWL_ENOTLOCKED, now_us}
@@ -7,7 +8,7 @@
 --   {PAWL_EINVAL, now_us}     another library's lock requires immediate and allow_foreign
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, marker = KEYS[1], KEYS[6]
--- A token of 0 matches every holder.
+-- token selects the holder with that fencing token, or all holders if it is '0'.
 local settings, token, immediate, allow_foreign = ARGV[1], ARGV[2], ARGV[3] == '1', ARGV[4] == '1'
 
 --@import server_time, new_context, check_recovery, open_record, list_holders, save_holder
@@ -27,8 +28,9 @@ end
 for _, holder in ipairs((list_holders(record))) do
   if not err and (token == '0' or token == holder.token) then
     code, holder.revoked = PAWL_OK, true
-    -- During a recovery, a holder that is removed would only reclaim the lock, so it is revoked
-    -- instead. A holder in its minimum hold time has no handle to notify, so it is always removed.
+    -- During a recovery period, a removed holder would restore its lock at its next renewal, so
+    -- revoke it instead. A holder without holds has released already, and remains only for its
+    -- minimum hold time. Nobody is working under it, so it can always be removed.
     if immediate and not recovering or holder.holds == '' then
       err = remove_holder(record, holder)
     else

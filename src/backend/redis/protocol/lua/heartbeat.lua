@@ -5,10 +5,13 @@
 --   {PAWL_OK, now_us, ttl_ms, position, handoff notification,
 --    then for each waiter: WAITER_QUEUED, WAITER_ABSENT or {token, ttl_ms}}
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
--- position is 1 if the client must send a heartbeat after ttl_ms, and otherwise 0. It can also be
--- NOT_SUBSCRIBED. A client that polls gets the result of describe_position for its first waiter.
+-- position is 1 if the client must send its next heartbeat after ttl_ms, normally because its
+-- waiter is next when the lock expires, and otherwise 0. It is NOT_SUBSCRIBED if the server does
+-- not see the client's subscription. A client that polls gets the result of describe_position
+-- instead.
 local lock, queue, _, _, _, marker = unpack(KEYS)
--- successor_id is the hold id of a waiter that was notified that it is next, or ''.
+-- successor_id is '', or the hold id of a waiter that was notified that it is next. By naming it,
+-- the client shows that it is running, so a handoff may give that waiter the full lease at once.
 local settings, subscriber, min_token, latency_us, successor_id = struct.unpack('sssss', ARGV[1])
 local entries = {unpack(ARGV, 2)}
 
@@ -19,8 +22,9 @@ if marker then
   --@import check_recovery
   local recovering, start_us = check_recovery(marker, settings, now_us)
   if start_us then
-    -- The old primary may have handed the lock to these waiters, and its messages may still arrive.
-    -- So they leave the queue, and start again with new hold ids.
+    -- The server is recovering. An old primary may have granted the lock to these waiters, and its
+    -- messages may still arrive. Remove the waiters, so that they start again with new hold ids and
+    -- ignore those messages.
     local reply = {PAWL_OK, now_us, NO_KEY, 0, ''}
     for _, entry in ipairs(entries) do
       redis.pcall('ZREM', queue, entry)
@@ -66,7 +70,8 @@ for i, entry in ipairs(entries) do
     states[i] = {holder.token + 0, ttl_ms}
     if string.match(notification or '', '^%x+') == waiter.id then notification = nil end
   elseif holder and not holder.revoked then
-    -- The owner got the lock through another request, so this waiter can re-enter.
+    -- The waiter's owner has got the lock through another request. Remove the waiter from the
+    -- queue, so that its client repeats the acquire, which re-enters the lock.
     redis.call('ZREM', queue, entry)
   elseif redis.call('ZSCORE', queue, entry) then
     states[i], first_queued = WAITER_QUEUED, first_queued or entry

@@ -4,14 +4,16 @@
 --          {PAWL_OK, now_us, layout, mode, limit, n_holders, holders, n_waiters, waiters}
 -- layout:  'pawl', or the Redis type of another client's lock
 -- holder:  {owner, holder_info, count, ttl_ms, token, granted_ms, lease_ms, lifetime_ms, revoked}
---          Another client's holder ends after ttl_ms.
+--          For another library's lock, only the first four elements are present.
 -- waiter:  {owner, holder_info, mode, requested_ms}
--- The other keys are the names that the wait queue has under each prefix that the waiters may use.
--- Without them, the caller is a client's local queue, which repeats the call while it has waiters.
+--
+-- KEYS[1] is the lock. The other keys are the possible names of its wait queue, one for each key
+-- prefix that the waiters may use. Admission control, which polls this script while waiters are
+-- held back in a client, needs only the holders and passes no queue keys.
 local lock, holders_only = KEYS[1], #KEYS == 1
--- Holders, and waiters, in a reply. Equals PAWL_INFO_LIST_MAX.
+-- A reply lists at most this many holders, and this many waiters. Equals PAWL_INFO_LIST_MAX.
 local max_listed = 100
--- Bytes returned of an owner or holder info, and of a string lock's value.
+-- An owner or holder info is cut to max_text bytes, and the value of a SET NX lock to max_value.
 local max_text, max_value = 256, 128
 
 --@import server_time, parse_hold, read_record, list_holders, count_holds
@@ -20,7 +22,8 @@ local record, err = read_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
 if record.error then return {record.error, now_us} end
 
--- Reading a large group so often would block the server. One unnamed holder stands for all.
+-- Waiting clients repeat the holders_only call often, and reading a large number of holders each
+-- time would block the server. Return their number and one placeholder instead.
 if holders_only and record.size > max_listed then
   return {PAWL_OK, now_us, 'pawl', record.mode, record.limit, record.size, {{'', ''}}, 0, {}}
 end
@@ -49,7 +52,8 @@ if not record.foreign then
   for i = 1, math.min(#live, max_listed) do
     local holder = live[i]
     local ttl_ms, _, n_handles = holder.expires_ms - record.now_ms, count_holds(holder)
-    -- The longest lease may belong to a released hold, and would make renewals look overdue.
+    -- Report the lease that was requested last, or the TTL if that is longer. The longest lease may
+    -- belong to a hold that was released since, and would make renewals look overdue.
     local lease_ms = math.min(math.max(holder.lease_ms, ttl_ms), holder.longest_lease_ms)
     holders[i] = {string.sub(holder.owner, 1, max_text),
                   string.sub(holder.holder_info, 1, max_text), n_handles, ttl_ms, holder.token,
@@ -71,7 +75,8 @@ for i = 1, #fields, 2 do
     table.insert(holders, {owner, '', count, record.ttl_ms})
   end
 end
--- A Redisson read-write lock has no limit: even its writer may also appear as a reader.
+-- Only Redisson's read-write lock has the field "mode". Report no limit on its holders, even in
+-- write mode, because the writer may also be listed as a reader.
 local redisson_mode = redis.call('HGET', lock, 'mode')
 return {PAWL_OK, now_us, 'hash', redisson_mode == 'read' and SHARED_MODE or EXCLUSIVE_MODE,
         redisson_mode and 0 or 1, redisson_mode and redis.call('HLEN', lock) - 1 or 1, holders,

@@ -1,5 +1,6 @@
--- Replaces renew during a recovery period: restores a holder with its token and its holds.
--- The caller's local deadline has not passed, so no conflicting lock can have been granted.
+-- Restores a holder, with its token and its holds, on a server that may have lost it. Clients send
+-- this instead of a renewal during a recovery period. It is safe because the caller's lease has not
+-- ended, and the server grants no new locks until all earlier leases have.
 --
 -- Replies:
 --   {PAWL_OK, now_us, ttl_ms}
@@ -8,7 +9,8 @@
 --   {PAWL_ENOTREADY, ...}      it is too early; see check_recovery
 --   {PAWL_ESERVER, now_us, message}
 local lock, _, _, tombstones, counter, marker = unpack(KEYS)
--- holds has the form of holder.holds. age_ms is the time since the grant.
+-- holds lists the holds to restore, each as "<hold id>:<mode>:<handles> ". age_ms is the time since
+-- the original grant.
 local settings, hold_text, not_after_us, token, holds, age_ms = unpack(ARGV)
 
 --@import server_time, parse_hold, check_recovery, has_tombstone, write_tombstone, raise_counter
@@ -17,12 +19,15 @@ local settings, hold_text, not_after_us, token, holds, age_ms = unpack(ARGV)
 local now_us = server_time()
 local recovering, start_us, end_us, reclaims_from_us, amend_marker =
   check_recovery(marker, settings, now_us)
--- During the margin, an old primary may still grant the lock. model: failover/reclaim
+-- Refuse reclaims at the very start of a recovery (the failover margin). Other clients may still be
+-- using the old primary, which could grant them this lock.
+-- model: failover/reclaim
 if recovering and not (start_us and now_us >= reclaims_from_us) then return recovering end
 -- model: recovery/reclaim
 if not recovering or now_us > not_after_us + 0 then return {PAWL_EDEADLINE, now_us} end
 
--- The mode of a reclaim is exclusive if that of any hold is.
+-- Collect the holds that were not released meanwhile. If any of them is exclusive, the lock is
+-- restored as exclusive.
 local hold, live_holds, mode = parse_hold(hold_text), {}, nil
 for id, hold_mode in string.gmatch(holds, '(%x+):(%d):') do
   if not has_tombstone(tombstones, id) then
@@ -34,13 +39,15 @@ local record, err = open_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
 if not mode or record.foreign then return {PAWL_ENOTHELD, now_us} end
 
--- A tombstone with this prefix and a token shows that its holder was reclaimed in this recovery.
+-- To remember which holders were already restored in this recovery, the script adds the member
+-- "r<recovery start>:<token>" to the set of tombstones.
 local reclaimed_prefix = string.format('r' .. INTEGER .. ':', start_us)
 local function is_reclaimed(holder)
   return holder.holds ~= '' and has_tombstone(tombstones, reclaimed_prefix .. holder.token)
 end
 
--- Find the caller's own holder, and the stale holders that must make way.
+-- Find the caller's own stored holder, and the outdated holders that this reclaim must remove. A
+-- conflicting holder with a newer token wins, and the reclaim fails.
 local can_share = mode ~= EXCLUSIVE_MODE and mode == record.mode and hold.limit == record.limit
 local own, stale = nil, {}
 for _, other in ipairs(can_share and {find_holder(record, hold.owner)} or list_holders(record)) do
@@ -67,7 +74,8 @@ if can_share and not own and #stale == 0 and not has_room(record) then
   if #stale == 0 then return {PAWL_ENOTHELD, now_us} end
 end
 
--- Delete first, so that this works at maxmemory. No record has this field.
+-- At maxmemory, Redis lets a script add data only after it has made another write. Deleting a field
+-- that does not exist counts as one.
 local reply = redis.pcall('HDEL', lock, '')
 if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 -- A missing marker can mean a new deployment, whose recovery pawl init may skip. This reclaim shows

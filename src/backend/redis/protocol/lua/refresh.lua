@@ -1,7 +1,8 @@
--- Brings the recovery marker up to date, as a request for a lock would. It touches no lock.
+-- Updates the recovery marker as an acquire would, but touches no lock. Idle clients send this
+-- after a failover, so that the recovery period starts then and not at the next acquire.
 --
--- uses_locks is false for a client that has never requested a lock. Such a client may only be
--- looking, so it creates no marker, and does not impose its own period.
+-- uses_locks is false for a client that has never requested a lock, such as the dashboard. Such a
+-- client creates no marker, and uses the marker's recovery period instead of its own.
 --
 -- Replies: {PAWL_OK, now_us} if nothing is left to do, or those of check_recovery
 local key, settings, uses_locks = KEYS[1], ARGV[1], ARGV[2] == '1'

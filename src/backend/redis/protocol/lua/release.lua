@@ -7,10 +7,12 @@
 --   {PAWL_OK, PAWL_STILL_HELD or PAWL_ENOTHELD, now_us, owner's number of holds, notification}
 --   {PAWL_ESERVER, now_us, message}
 --
--- While a cluster slot migrates, the lock is the only key. Heartbeats serve the queue later.
+-- While the lock's cluster slot is migrating, the client passes only the lock's key, and the other
+-- keys are nil. The waiters' heartbeats then do the handoff.
 local lock, queue, heartbeats, tombstones, marker = KEYS[1], KEYS[2], KEYS[3], KEYS[4], KEYS[6]
--- subscriber is that of the calling client. tombstone_until_us is 0 if no tombstone is needed.
--- successor_ids are the hold ids of that client's first waiters for this lock, separated by spaces.
+-- subscriber identifies the calling client. If tombstone_until_us is not 0, a delayed acquire with
+-- a released hold id is rejected until that time. successor_ids has the hold ids of the caller's
+-- first waiters for this lock, separated by spaces; a handoff gives them the full lease at once.
 local settings, subscriber, min_token, min_hold_ms, tombstone_until_us, successor_ids =
   struct.unpack('ssssss', ARGV[1])
 local n_requests = #ARGV - 1
@@ -20,13 +22,14 @@ local _, mode, waiting_subscriber, _, count_field, grant_field, _, ttl_ms =
 --@import server_time
 local now_us, now_text = server_time()
 
--- A detached hold, which has no lease, comes from a text that may be damaged. With the right hold id
--- and a wrong owner, HDEL would remove half of the record. So its record is read first.
+-- A detached hold is released from a string that the application has stored, and that may be
+-- damaged. With the right hold id but a wrong owner, the HDEL shortcut would delete only one of the
+-- two fields. So such a release, which the client sends with a TTL of 0, reads the record first.
 local is_detached = ttl_ms == '0'
 -- model: lease/release, exactly_once/by-id, handoff/release, release/script
 local was_plain = n_requests == 1 and mode == EXCLUSIVE_MODE and min_hold_ms == '0' and
                   not is_detached and redis.pcall('HDEL', lock, count_field, grant_field) == 2
--- A hold without a result was released, and its holder is gone.
+-- results[i] stays nil if a shortcut has released request i, and its owner has no holds left.
 local results, record, has_failed = {}, nil, false
 if not was_plain then
   --@import release_holds
@@ -70,7 +73,8 @@ local replies = n_requests > 1 and {}
 for i = 1, n_requests do
   local code, n_holds, err = PAWL_OK, 0, nil
   if results[i] then code, n_holds, err = results[i].code, results[i].n_holds, results[i].err end
-  -- An acquire or a reclaim with this hold id may still be in flight. It must not be granted.
+  -- An acquire or a reclaim with this hold id may still be in flight, and would take the lock again
+  -- after this release. Write a tombstone, which makes the server reject that request.
   if (tombstone_until_us ~= '0' or end_us) and not err then
     --@import parse_hold, write_tombstone
     local until_us = math.max(tombstone_until_us, end_us or 0)

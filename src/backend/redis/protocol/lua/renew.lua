@@ -1,12 +1,13 @@
 -- Renews or extends a batch of locks, each independently. Never creates or shortens a lock.
 --
--- KEYS are the locks, and then the marker if there is a recovery period. ARGV has its settings,
--- not_after_us, and then one text per lock with these fields:
---   plain_field   "@<hold id>" if the lease fits in the maximum lifetime until not_after_us and no
---                 number of handles has changed; otherwise ''
---   expected      " <token> <lease ms> ", as in a plain record
+-- KEYS are the locks, followed by the recovery marker if there is a recovery period. ARGV has the
+-- recovery settings, the request's deadline (not_after_us), and one argument per lock with these
+-- NUL-terminated fields:
+--   plain_field   "@<hold id>" to allow the fast path, or ''. The client allows it if no re-entry
+--                 count has changed, and the new lease cannot exceed the maximum lifetime.
+--   expected      " <token> <lease ms> ", which the fast path must find in that field's value
 --   lease_ms, owner
---   holds         for update_handles
+--   holds         the new re-entry counts (see update_handles), or ''
 --
 -- Replies:
 --   {PAWL_OK, now_us, then for each lock that did not get exactly its lease:
@@ -32,8 +33,9 @@ local expiry_by_lease = {}
 for i = 1, n_locks do
   local lock = locks[i]
   local plain_field, expected, lease_ms = struct.unpack('sss', args[i + 2])
-  -- The common case: a plain record gets the same lease again. Every deadline so far came from that
-  -- lease at an earlier time, so PEXPIREAT cannot cut one short.
+  -- The fast path: a plain record (one exclusive hold) is renewed with the lease that it already
+  -- has. Every earlier expiry was an earlier time plus the same lease, so PEXPIREAT cannot shorten
+  -- the lock, and the TTL need not be read.
   -- model: lease/renew, watchdog/script, release/renew
   local grant = is_in_time and plain_field ~= '' and redis.pcall('HGET', lock, plain_field)
   local expiry_ms = expiry_by_lease[lease_ms] or string.format(INTEGER, now_ms + lease_ms)
@@ -47,7 +49,8 @@ for i = 1, n_locks do
     local _, _, _, owner, holds = struct.unpack('sssss', args[i + 2])
     local code, ttl_ms = PAWL_ELOST_TAKEN, 0
     local record, err = open_record(lock, now_us)
-    -- Check the owner too: after data loss and a backward clock step, a token can repeat.
+    -- Match the owner as well as the token. After a data loss and a backward clock step, another
+    -- owner can hold the lock with the same token.
     local holder = record and find_holder(record, owner)
     if holder and holder.token == token then
       update_handles(holder, holds)

@@ -1,7 +1,9 @@
--- Ends a recovery if the old primary proves that the failover lost nothing. It starts none.
+-- Ends a recovery period early if the old primary proves that the failover lost no write. Unlike
+-- the lock scripts, this one never starts a recovery.
 --
--- location is that of marker.lua. In a cluster, there is no key. witness_info is the old primary's
--- reply to INFO ALL, or '' if the client has not found that server yet.
+-- key is the recovery marker. In a cluster there is no key, and location says where to find the
+-- marker (see lib/marker.lua). witness_info is the old primary's reply to INFO ALL, or '' if the
+-- client has not found that server yet.
 --
 -- Replies:
 --   SWITCHOVER_PROVEN       the recovery has ended, with this proof or an earlier one

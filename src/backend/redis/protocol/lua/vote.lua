@@ -6,7 +6,7 @@
 --   VOTE_CONTEND  the same as VOTE_ACQUIRE, and marks the lock as contended
 --   VOTE_RENEW    renews a lock that has this hold. A lease of 0 only verifies it.
 --   VOTE_RESTORE  adds a hold that a majority of the nodes has just confirmed
---   VOTE_REPLACE  releases a hold, and makes sure that its successor keeps the record
+--   VOTE_REPLACE  releases a hold, and stores another hold of the same owner in its place
 --
 -- Replies:
 --   now_us   a free lock was granted with this token and the full lease
@@ -15,7 +15,8 @@
 --   {STALE_TOKEN, now_us, the counter}
 --   {PAWL_ENOTHELD, PAWL_ELOST_REVOKED or an error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, tombstones, counter, contended, marker = unpack(KEYS)
--- sibling_id is for VOTE_REPLACE, and holds is as in renew.lua.
+-- sibling_id is the hold id that VOTE_REPLACE stores in place of the released one. holds has the
+-- re-entry count for a renewal, as "<hold id>:<mode>:<handles> ".
 local settings, hold_text, not_after_us, token, action_text, sibling_id, holds = unpack(ARGV)
 
 --@import server_time, parse_hold, check_recovery, create_plain_record, raise_counter
@@ -44,9 +45,9 @@ if needs_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
   local same_token = holder and holder.token == token
   local is_held = holder and has_hold(holder, hold.id)
 
-  -- An owner can hold the lock in several processes, with one token. If this node has only the
-  -- other process's hold, that process can release the record at any time. So a vote needs the hold
-  -- id too.
+  -- Confirm the lock only if this node has the caller's hold id, not just its token. An owner can
+  -- hold the lock in several processes with one token. If the node has only another process's hold,
+  -- that process can free the lock here at any time.
   if same_token and is_held then
     if action == VOTE_REPLACE then
       remove_hold(holder, hold.id)
@@ -74,7 +75,8 @@ if needs_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
   end
 end
 
--- Any two majorities share a node, and that node rejects a token that does not increase.
+-- Accept a new token only if it is above this node's counter. Any two majorities share a node, so
+-- this makes the tokens of successive grants increase.
 local last, err = raise_counter(counter, token, now_us)
 if not last then return {PAWL_ESERVER, now_us, err} end
 if last >= token + 0 and action ~= VOTE_RESTORE then return {STALE_TOKEN, now_us, last} end

@@ -1,24 +1,32 @@
--- Who may have a lock, and the steps in the life of a holder: grant, re-entry, renewal and release.
+-- Decides who may have a lock, and implements grant, re-entry, renewal and release.
+--
+-- A hold is one acquisition (hold.lua), a holder is an owner that has the lock (holder.lua), and
+-- the record is the hash that stores the holders (record.lua).
 
+-- Returns whether the lock can take another holder: it is free, shared, or has a free permit.
 local function has_room(record)
   return record.size == 0 or record.mode == SHARED_MODE or record.size < record.limit + 0
 end
 
--- Whether a new holder may have the lock now.
+-- Returns whether hold can become a new holder now: the lock is free, or it has room and is held
+-- with the same mode and semaphore limit.
 local function admits(record, hold)
   return record.size == 0 or
          hold.mode == record.mode and hold.limit == record.limit and has_room(record)
 end
 
--- What has_room and admits would see of a record after a grant to this hold.
+-- Returns the mode, limit and number of holders that the record would have after a grant to hold.
+-- Callers pass the result to has_room and admits, to plan several grants before writing any.
 local function after_grant(record, hold)
   return {mode = hold.mode, limit = hold.limit, size = record.size + 1}
 end
 
--- Takes a hold that gets a grant, and the texts of that request and of the later ones for its lock.
--- Returns a list of the holds that would get a new grant one after the other. It ends before the
--- first request that needs any other rule, so that no request overtakes another.
--- tombstones is false if there are none.
+-- Returns the list of holds from a batch of acquires that can be granted with one write. It starts
+-- with first, which the caller has decided to grant. It ends before the first request that must
+-- wait, re-enter or be rejected, so that no request overtakes an earlier one.
+--
+-- entries has the encoded holds of first and of the later requests for the same lock. tombstones is
+-- the key with the canceled hold ids, or false if the caller knows that there are none.
 local function gather_newcomers(record, first, entries, tombstones)
   local candidates, planned = {}, after_grant(record, first)
   for i = 2, #entries do
@@ -28,7 +36,8 @@ local function gather_newcomers(record, first, entries, tombstones)
     candidates[i - 1], planned = hold, after_grant(planned, hold)
   end
 
-  -- An owner has only one holder. A second grant would overwrite it, so its request must re-enter.
+  -- The record stores one holder per owner, and a second grant would overwrite it. Stop at a
+  -- request whose owner already has the lock: that request must re-enter instead.
   local holds, has_lock = {first}, find_holders(record, candidates)
   has_lock[first.owner] = true
   for i, hold in ipairs(candidates) do
@@ -39,8 +48,9 @@ local function gather_newcomers(record, first, entries, tombstones)
 end
 
 -- Grants the lock to a list of readers or semaphore holders with one write, each for its ttl_ms.
--- The record must admit them all, and their owners must be new and different.
--- Sets their tokens, which are consecutive. Returns the server's error, if any.
+-- The caller must have checked that the lock has room for all of them, and that their owners are
+-- distinct and do not hold it yet. Gives the holds consecutive fencing tokens in hold.token.
+-- Returns the server's error, if any.
 local function grant_in_group(context, record, holds)
   local first_token, err =
     take_tokens(context.counter, #holds, context.min_token, context.now_us, context.now_text)
@@ -51,8 +61,8 @@ local function grant_in_group(context, record, holds)
   return add_to_group(record, holds, string.sub(context.now_text, 1, -4))
 end
 
--- Grants the lock to a hold, and to the requests that gather_newcomers adds to it.
--- Returns a list of their replies of acquire.lua.
+-- Grants a read lock or a permit to the hold first, and in the same write to as many of the batch's
+-- later requests (entries) as possible. Returns one acquire.lua reply for each grant.
 local function grant_newcomers(context, record, first, entries, tombstones)
   local holds, now_us = {first}, context.now_us
   if entries[2] then
@@ -63,15 +73,17 @@ local function grant_newcomers(context, record, first, entries, tombstones)
   if err then return {{PAWL_ESERVER, now_us, err}} end
   local replies = {}
   for i = 1, #holds do
-    -- As with tickets, the client takes a value that is a few microseconds ahead for the time.
+    -- A single integer is the cheapest reply. The client reads it as both the token and the server
+    -- time, so use it only if the tokens start at the current time. For the later holds of the
+    -- batch, that time is a few microseconds too high, which is harmless.
     replies[i] = first.token == context.now_text and now_us + i - 1 or
                  {PAWL_OK, now_us, holds[i].token + 0, 1, holds[i].ttl_ms + 0, 0}
   end
   return replies
 end
 
--- Makes a holder last at least lease_ms, unless it is revoked, and stores it.
--- Returns its TTL, or nil and the server's error.
+-- Extends a holder's lease to at least lease_ms from now, and stores the holder. A holder that an
+-- operator has revoked keeps its old expiry. Returns the TTL in ms, or nil and the server's error.
 local function renew_holder(record, holder, lease_ms)
   prolong(holder, holder.revoked and KEEP_EXPIRY or lease_ms, record.now_ms)
   local err = save_holder(record, holder)
@@ -79,7 +91,7 @@ local function renew_holder(record, holder, lease_ms)
   return holder.expires_ms - record.now_ms
 end
 
--- renew_holder that returns a reply of acquire.lua.
+-- Renews a holder's lease like renew_holder, and returns the result as a reply of acquire.lua.
 local function confirm_holder(record, holder, lease_ms, now_us)
   local ttl_ms, err = renew_holder(record, holder, lease_ms)
   if err then return {PAWL_ESERVER, now_us, err} end
@@ -88,10 +100,13 @@ local function confirm_holder(record, holder, lease_ms, now_us)
   return {PAWL_OK, now_us, holder.token + 0, (count_holds(holder)), ttl_ms, lifetime_left_ms}
 end
 
--- Handles an acquire by a holder. A writer may also read. Returns a reply of acquire.lua.
+-- Handles an acquire by an owner that already has the lock: a re-entry, or a retry of a request
+-- that was granted. A writer may also take a read lock, but a reader cannot upgrade. Returns a
+-- reply of acquire.lua.
 local function reenter(record, holder, hold, now_us)
-  -- A retry can find a grant that is several seconds old, or provisional. Its work is about to
-  -- start, so it gets the full lease again.
+  -- A known hold id means that the client is retrying an acquire that was already granted. That
+  -- grant can be several seconds old, or have only the short lease of a handoff. The client's work
+  -- starts only now, so give it the full lease again.
   -- model: exactly_once/known-id
   if has_hold(holder, hold.id) then
     return confirm_holder(record, holder, hold.lease_ms + 0, now_us)
@@ -99,7 +114,8 @@ local function reenter(record, holder, hold, now_us)
   if hold.mode == EXCLUSIVE_MODE and record.mode == SHARED_MODE then
     return {PAWL_EUPGRADE, now_us}
   end
-  -- A new hold needs memory. This write changes nothing, but fails at maxmemory.
+  -- A re-entry needs memory, so it must be refused at maxmemory. Redis checks only a script's first
+  -- write, so start with an HSET that rewrites the current value and fails if memory is full.
   local _, n_handles = count_holds(holder)
   local reply = redis.pcall('HSET', record.lock, holder.count_field, n_handles)
   if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
@@ -108,8 +124,9 @@ local function reenter(record, holder, hold, now_us)
   return confirm_holder(record, holder, hold.lease_ms + 0, now_us)
 end
 
--- Removes one hold. Returns the code of release.lua, the number of holds that the owner has left,
--- and the server's error, if any.
+-- Releases the hold with this owner and id. After the owner's last hold, the holder is removed,
+-- unless it must stay until its minimum hold time has passed. Returns a result code of release.lua,
+-- the number of holds that the owner has left, and the server's error, if any.
 local function release_hold(record, owner, id, min_hold_ms)
   local holder = find_holder(record, owner)
   if not holder then return PAWL_ENOTHELD, 0 end
@@ -132,8 +149,9 @@ local function release_hold(record, owner, id, min_hold_ms)
   return PAWL_STILL_HELD, count_holds(holder), save_in_group(record, holder)
 end
 
--- Removes the holds with these texts. Returns a table with {code, n_holds, err} under the index of
--- each hold that needed release_hold, then the record, and whether there was an error.
+-- Releases a list of encoded holds of one lock. Returns three values: a table of results, the
+-- lock's record, and whether any command failed. results[i] is {code, n_holds, err} for entries[i],
+-- or nil if the bulk path (remove_from_group) has released that hold.
 local function release_holds(lock, entries, min_hold_ms, now_us)
   local record, err = open_record(lock, now_us)
   local is_group = record and record.swept_ms
@@ -143,7 +161,8 @@ local function release_holds(lock, entries, min_hold_ms, now_us)
     if not (removed and removed[i]) then
       --@import parse_hold, release_hold
       local hold, code, n_holds = parse_hold(entries[i]), nil, nil
-      -- After an error, the record may differ from what is stored, so the remaining holds fail too.
+      -- After a failed command, our copy of the record may differ from the one in Redis. Do not
+      -- write from that copy: fail the remaining holds with the same error.
       if not err then
         code, n_holds, err = release_hold(record, hold.owner, hold.id, min_hold_ms)
       end

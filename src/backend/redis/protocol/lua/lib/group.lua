@@ -1,12 +1,14 @@
--- The group form of the lock record, in which each holder has its own expiry:
+-- The group form of the lock record. It stores readers, semaphore holders, and any exclusive holder
+-- that does not fit the two-field plain form (record.lua). The hash has these fields:
 --   @t           "m<mode> <limit> <last sweep ms> <next sweep ms> <version>"
---   <owner>      the number of handles
---   @o <owner>   the holder: a line of numbers, its holds, and its holder info
+--   <owner>      the re-entry count: the number of the owner's handles
+--   @o <owner>   the holder, in three lines: its token and times, its holds, and its host and pid
 -- A released holder that stays for its minimum hold time has the fields "<owner>:<token>" and
 -- "@k<token> <owner>" instead, so that its owner can neither renew nor re-enter it.
 --
--- A holder counts until it is removed, and the key outlives all its holders. No holder expires
--- before the next sweep, and only a sweep reads all of them.
+-- Each holder has its own expiry, and the key's TTL covers the latest one. Expired holders occupy
+-- the lock until a sweep (sweep_group) reads all holders and removes them. No holder expires before
+-- the "next sweep" time, so until then a script reads only the holder that it needs.
 
 local FIELD_HEADER = '@t'
 local HEADER_PATTERN = '^m([012]) (%d+) (%d+) (%d+) ' .. FORMAT_VERSION .. '$'
@@ -14,22 +16,27 @@ local HEADER_PATTERN = '^m([012]) (%d+) (%d+) (%d+) ' .. FORMAT_VERSION .. '$'
 local HOLDER_PREFIX = '@o '
 local RELEASED_PREFIX = '@k'
 
--- The text of a holder. Only HOLDER_PATTERN and the next two functions know its layout.
+-- Parses the value of a holder's field. If the layout changes, release_part and holder_text, which
+-- build that value, must change with this pattern.
 local HOLDER_PATTERN = '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) ([01])\n([^\n]*)\n(.*)$'
 
--- The part of the text that decides what a release does. The arguments are strings.
+-- Builds the middle of a holder's stored value: its minimum hold time, revoked flag and holds.
+-- remove_from_group searches for this substring to recognize a simple release without parsing the
+-- holder. All arguments are strings.
 local function release_part(min_hold_ms, revoked, holds)
   return ' ' .. min_hold_ms .. ' ' .. revoked .. '\n' .. holds .. '\n'
 end
 
--- The arguments are strings, because formatting a number is slow.
+-- Builds the value of a holder's field. All arguments are strings, because Lua is slow to format
+-- numbers.
 local function holder_text(token, granted_ms, lifetime_ms, expires_ms, lease_ms, longest_lease_ms,
                            min_hold_ms, revoked, holds, info)
   return token .. ' ' .. granted_ms .. ' ' .. lifetime_ms .. ' ' .. expires_ms .. ' ' .. lease_ms ..
          ' ' .. longest_lease_ms .. release_part(min_hold_ms, revoked, holds) .. info
 end
 
--- Returns a holder (see holder.lua), or nil if the field is not one.
+-- Parses a field of a group record and its value. Returns a holder table (see holder.lua), or nil
+-- if the field stores something else, such as the header or a re-entry count.
 local function parse_holder(field, text)
   local token, granted_ms, lifetime_ms, expires_ms, lease_ms, longest_ms, min_hold_ms, revoked,
     holds, info = string.match(text or '', HOLDER_PATTERN)
@@ -55,7 +62,8 @@ local function format_header(record)
          ' ' .. format_integer(record.next_sweep_ms) .. ' ' .. FORMAT_VERSION
 end
 
--- Reads the header of a hash. Returns whether it is a group.
+-- Reads the header field of the lock's hash into record. Returns false if there is no valid header,
+-- which means that the hash is not a group record.
 local function read_group(record, n_fields)
   local mode, limit, swept_ms, next_sweep_ms =
     string.match(redis.call('HGET', record.lock, FIELD_HEADER) or '', HEADER_PATTERN)
@@ -65,8 +73,9 @@ local function read_group(record, n_fields)
   return true
 end
 
--- Removes the expired holders, and limits the others to their longest lease.
--- Returns the server's error, if any.
+-- Removes the expired holders of a group, and updates the key's TTL and the time of the next sweep.
+-- If a backward clock step has left a holder with more time than its longest lease, shortens it to
+-- that lease. Returns the server's error, if any.
 local function sweep_group(record)
   local lock, now_ms = record.lock, record.now_ms
   local live, expired = list_holders(record)
@@ -91,14 +100,16 @@ local function sweep_group(record)
   return nil
 end
 
--- Writes the header and a list of fields and values. They belong to n_holders holders, which expire
--- from first_ms to last_ms. The record then has size holders. Returns the server's error, if any.
+-- Writes n_holders new or changed holders to a group record, and updates its header and TTL. fields
+-- lists their hash fields and values. first_ms and last_ms are their earliest and latest expiry,
+-- and size is the total number of holders after the write. Returns the server's error, if any.
 local function write_group(record, fields, n_holders, first_ms, last_ms, size)
   local lock, now_ms, has_others = record.lock, record.now_ms, size > n_holders
   local old_ttl_ms = record.size > 0 and (record.ttl_ms or redis.call('PTTL', lock)) or 0
   local key_ttl_ms = has_others and old_ttl_ms or 0
   local ttl_ms = string.format('%d', math.max(key_ttl_ms, last_ms - now_ms, 1))
-  -- PEXPIRE goes first: it works at maxmemory, and it checks the permission before the key exists.
+  -- Run PEXPIRE before HSET for two reasons. At maxmemory, Redis accepts HSET only after an earlier
+  -- write. And a user without PEXPIRE permission must fail before it creates a lock without a TTL.
   local reply = key_ttl_ms >= 0 and redis.pcall('PEXPIRE', lock, ttl_ms)
   if type(reply) == 'table' then return reply.err end
 
@@ -114,7 +125,8 @@ local function write_group(record, fields, n_holders, first_ms, last_ms, size)
   return nil
 end
 
--- save_holder for the group form. Converts a plain record.
+-- Stores a new or changed holder in the group form, converting a plain (two-field) record if
+-- necessary. Returns the server's error, if any.
 local function save_in_group(record, holder)
   local owner, expires_ms = holder.owner, holder.expires_ms
   local field, count_field = HOLDER_PREFIX .. owner, owner
@@ -122,7 +134,8 @@ local function save_in_group(record, holder)
     field = RELEASED_PREFIX .. holder.token .. ' ' .. owner
     count_field = owner .. ':' .. holder.token
   end
-  -- A user without HDEL permission would leave the holder stored twice, so check that first.
+  -- If the holder's field names change, the old fields are deleted after the new ones are written.
+  -- Test the HDEL permission first, or a user without it would leave the holder stored twice.
   local moves = holder.field and holder.field ~= field
   local reply = moves and redis.pcall('HDEL', record.lock, '')
   if type(reply) == 'table' then return reply.err end
@@ -132,8 +145,8 @@ local function save_in_group(record, holder)
   local size = holder.field and record.size or record.size + 1
   local err = write_group(record, fields, 1, expires_ms, expires_ms, size)
   if err then return err end
-  -- Deleting the old fields first could empty the hash and so delete the key, which a migrating
-  -- cluster slot cannot create again. So they go last.
+  -- Delete the old fields only after writing the new ones. In the other order, the hash could
+  -- become empty and disappear, and a cluster node cannot create a key in a migrating slot.
   if moves then redis.call('HDEL', record.lock, holder.field, holder.count_field) end
   holder.field, holder.count_field = field, count_field
   return nil
@@ -159,9 +172,9 @@ local function add_to_group(record, holds, granted_ms)
   return write_group(record, fields, #holds, first_ms, last_ms, record.size + #holds)
 end
 
--- Takes the texts of holds, and releases the simple ones with one read and one write: those that
--- are the only hold of a holder without a minimum hold time.
--- Returns the set of their indexes, or nil if it has changed nothing.
+-- The bulk path for releases of readers and semaphore holders, with one read and one write. Of the
+-- encoded holds in entries, it releases those that are their owner's only hold, are not revoked,
+-- and have no minimum hold time. Returns the set of their indexes, or nil if it changed nothing.
 local function remove_from_group(record, entries)
   local owners, holder_fields, expected = {}, {}, {}
   for i = 1, #entries do
@@ -174,7 +187,8 @@ local function remove_from_group(record, entries)
   local texts = redis.call('HMGET', record.lock, unpack(holder_fields))
   local removed, seen, fields = {}, {}, {}
   for i = 1, #entries do
-    -- If a duplicated release counted twice, another holder could be deleted with the key.
+    -- Count each owner only once. If a duplicated release counted twice, delete_holders could
+    -- conclude that no holder is left, and delete the key while another owner holds the lock.
     if texts[i] and not seen[owners[i]] and string.find(texts[i], expected[i], 1, true) then
       removed[i], fields[#fields + 1], fields[#fields + 2] = true, holder_fields[i], owners[i]
     end

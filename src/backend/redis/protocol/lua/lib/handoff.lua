@@ -1,31 +1,40 @@
 -- Handoff: a script that frees a lock, or finds room in it, grants it to the first live waiters.
 --
--- A waiter may be frozen, so its grant is provisional: it is short, and the waiter confirms it with
--- a heartbeat before its work starts. To save that round trip, a client can name its waiter as a
--- successor, which then gets the full lease at once. It does so in its own release of a mutex or a
--- semaphore. For a mutex, it also does so in a heartbeat, once notified that the waiter is next.
+-- A waiter's process may be frozen, and must not block the lock for a whole lease. So a handoff is
+-- normally provisional: the grant has a short TTL, and the waiter confirms it with a heartbeat
+-- before its work starts.
+--
+-- To save that round trip, a running client can name its waiter as the successor, which gets the
+-- full lease at once. A client names successors when it releases a mutex or a semaphore. For a
+-- mutex, it also names one in a heartbeat, after a notification that its waiter is next.
 
--- A successor that freezes blocks the lock for a lease. After longer work than this, one round trip
--- is not worth that risk.
+-- After a heartbeat has named a waiter as the successor, a handoff within this time gives it the
+-- full lease without confirmation. If that process has frozen, it blocks the lock for a lease. When
+-- holders work for longer than this, saving one round trip is not worth that risk.
 local SUCCESSOR_TIMEOUT_US = 100000
 -- A waiter is dead if its client has been silent for this long.
 local WAITER_TIMEOUT_US = 1500000
 -- A client that has been silent for this long has missed a heartbeat.
 local HEARTBEAT_OVERDUE_US = 1000000
--- These limits bound the time for which one script blocks the server.
+-- How many queue entries a script examines at most when it skips dead waiters, or waiters whose
+-- heartbeat is overdue. The limits keep one script from blocking the server.
 local MAX_SKIPPED_WAITERS = 1000
 local MAX_OVERDUE_WAITERS = 128
--- A lock with this many holders has a crowd: see admit_waiters.
+-- Once a lock has this many holders, only heartbeats grant it to more waiters, so that grants are
+-- made no faster than clients can confirm them. See admit_waiters.
 local CROWD_SIZE = 256
 
--- Outcomes of a handoff. A newcomer may have the lock only after NO_WAITER.
+-- The outcomes of serving the wait queue. Only after NO_WAITER may a new request take the lock,
+-- because it would otherwise overtake a waiter.
 local NO_WAITER = 'no waiter'
 local MUST_WAIT = 'must wait'
--- A limit was reached. The next heartbeat continues.
+-- The script stopped serving the queue to limit its own work. The next heartbeat continues.
 local UNFINISHED = 'unfinished'
 
--- Removes the dead waiters at a position of the queue, a string that counts from 0.
--- Returns an outcome, or nil and the entry of the first live waiter, followed by some of its fields.
+-- Finds the first live waiter at or after position (a string; '0' is the front of the queue), and
+-- removes the dead waiters that it passes. Returns nil, the waiter's queue entry and some of its
+-- parsed fields. If there is no waiter to serve now, returns only NO_WAITER, MUST_WAIT or
+-- UNFINISHED.
 local function live_waiter_at(context, position)
   for _ = 1, MAX_SKIPPED_WAITERS do
     -- Use pcall: a user without ZRANGE permission must still be able to release.
@@ -39,11 +48,13 @@ local function live_waiter_at(context, position)
       --@import seen_within
       local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
       alive = seen_within(context, entry, subscriber, WAITER_TIMEOUT_US, not polls)
-      -- A client that polls gets no message. An exclusive lock stays free until its next heartbeat
-      -- takes it. A reader or a semaphore holder is admitted anyway, and that heartbeat finds the
-      -- grant: otherwise the waiters of two such clients would enter at one per heartbeat.
+      -- A client without Pub/Sub polls, and cannot be notified of a grant. If its waiter wants an
+      -- exclusive lock, leave the lock free until that client's next heartbeat takes it. Readers
+      -- and semaphore holders are granted anyway, and their heartbeat finds the grant. If they were
+      -- not, alternating waiters of two polling clients would enter at only one per heartbeat.
       if alive and polls and mode == EXCLUSIVE_MODE then return MUST_WAIT end
-      -- Without PUBSUB permission the count is nil, and the waiter is assumed to be alive.
+      -- A client that has lost its subscription is dead. If the ACL denies PUBSUB, the number of
+      -- subscribers is nil, and the waiter is assumed to be alive.
       alive = alive and (polls or redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] ~= 0)
     end
     if alive then return nil, entry, subscriber, mode, count_field, grant_field, terms, ttl_ms end
@@ -55,8 +66,9 @@ end
 -- Publishes the notification of a grant, "<hold id> <token>". A token of 0 grants nothing, and
 -- asks for a heartbeat.
 --
--- The grant is final whatever PUBLISH returns: subscribers on replicas and other cluster nodes
--- receive the message uncounted. If PUBLISH is denied, the next heartbeat finds the grant.
+-- Never undo a grant because PUBLISH reports no receiver: it does not count subscribers on replicas
+-- or other cluster nodes, although they get the message. If the ACL denies PUBLISH, the waiter's
+-- next heartbeat finds the grant.
 local function notify_waiter(subscriber, counter, notification)
   if string.sub(subscriber, 1, 1) == POLLING_PREFIX then return end
   -- In a cluster, PUBLISH goes to every node. Prefer the client's shard channel for this slot,
@@ -71,7 +83,8 @@ local function notify_waiter(subscriber, counter, notification)
   redis.pcall('PUBLISH', subscriber, notification)
 end
 
--- Notifies a waiter of its grant: in a reply of the running script if possible, which is cheaper.
+-- Notifies a waiter of its grant. If the waiter belongs to the calling client, and this script's
+-- replies have room, the notification goes into a reply, which is cheaper than PUBLISH.
 local function announce_grant(context, subscriber, hold_id, token, has_full_lease)
   local notification = hold_id .. ' ' .. token .. (has_full_lease and FULL_LEASE_SUFFIX or '')
   local in_replies = context.notifications
@@ -83,14 +96,17 @@ local function announce_grant(context, subscriber, hold_id, token, has_full_leas
   notify_waiter(subscriber, context.counter, notification)
 end
 
--- A grant lasts only this long until its waiter confirms it. With slow replies, that takes until
--- the client's next heartbeat, for which record_heartbeat has left a time in the future.
+-- Returns the short TTL, as a string, that a handed-off lock has until its waiter confirms the
+-- grant. A client on a slow network needs longer to confirm. record_heartbeat stores a time in the
+-- future for such a client, and the TTL is extended by the time left until then.
 local function provisional_ms(context, subscriber, ttl_ms)
   local seen_us = redis.call('ZSCORE', context.heartbeats, subscriber) or 0
   local latency_us = math.min(math.max(seen_us - context.now_us, 0), MAX_LATENCY_US)
   return string.format('%d', math.min(ttl_ms, PROVISIONAL_MS + math.floor(latency_us / 1000)))
 end
 
+-- Records that a waiter's client is running right now. A handoff within SUCCESSOR_TIMEOUT_US then
+-- gives this waiter the full lease, without a confirmation.
 -- model: handoff/successor
 local function record_successor(context, hold_id)
   redis.call('ZADD', context.heartbeats, context.now_text, '@' .. hold_id)
@@ -100,7 +116,9 @@ local function is_named_by_release(context, hold_id)
   return string.find(context.successor_ids or '', hold_id, 1, true) ~= nil
 end
 
--- Returns whether a waiter is the successor, and removes what record_successor has stored.
+-- Returns whether a waiter may get the full lease without a confirmation, because its client has
+-- named it as the successor: in the running release, or in a very recent heartbeat. Deletes the
+-- heartbeat's record, so that it counts only once.
 local function take_successor(context, hold_id)
   if is_named_by_release(context, hold_id) then return true end
   local named_us = redis.call('ZSCORE', context.heartbeats, '@' .. hold_id)
@@ -109,7 +127,9 @@ local function take_successor(context, hold_id)
   return math.abs(context.now_us - named_us) <= SUCCESSOR_TIMEOUT_US
 end
 
--- Notifies the first waiter that it is next, unless the new holder's release can name it.
+-- After a handoff, notifies the first remaining waiter that it is next. Its client replies with a
+-- heartbeat, which qualifies the waiter for the full lease. A waiter in the new holder's own client
+-- needs no notification, because that client names it in the release.
 local function invite_successor(context, holder_subscriber)
   local entry = redis.call('ZRANGE', context.queue, '0', '0')[1]
   local ok, version, mode, subscriber, _, _, grant_field = pcall(struct.unpack, 'ssssss', entry)
@@ -119,8 +139,9 @@ local function invite_successor(context, holder_subscriber)
   notify_waiter(subscriber, context.counter, string.sub(grant_field, 2) .. ' 0')
 end
 
--- Returns the first live waiters, as long as the record admits them together, but at most n_max.
--- Then returns an outcome and, if only n_max has ended the list, the next waiter.
+-- Lists up to n_max live waiters from the front of the queue that can all have the lock now.
+-- Returns the list and the reason why it ends: NO_WAITER, MUST_WAIT or UNFINISHED. If n_max was the
+-- only obstacle, the third result is the first waiter that was left out.
 local function list_admissible_waiters(context, record, n_max)
   local waiters, planned = {}, record
   while has_room(planned) do
@@ -139,11 +160,12 @@ local function list_admissible_waiters(context, record, n_max)
   return waiters, MUST_WAIT
 end
 
--- Removes entries from the queue, and grants the lock to the holds among them.
--- Returns false if the server rejects a write.
+-- Grants the lock to the waiters in holds, notifies them, and removes entries from the queue.
+-- entries also includes waiters that will re-enter instead. Returns false if Redis rejects a write.
 local function grant_to_waiters(context, record, entries, holds)
-  -- One deletion goes first, so that a handoff works at maxmemory. The others follow the grant, so
-  -- that an error costs only one waiter its position.
+  -- Remove the first waiter before the grant: at maxmemory, Redis lets a script add data only after
+  -- it has made another write. Remove the rest after the grant, so that a failed grant costs only
+  -- one waiter its place in the queue.
   if redis.pcall('ZREM', context.queue, entries[1]) ~= 1 then return false end
   if holds[1] and grant_in_group(context, record, holds) then return false end
   if entries[2] then redis.call('ZREM', context.queue, unpack(entries, 2)) end
@@ -153,11 +175,13 @@ local function grant_to_waiters(context, record, entries, holds)
   return true
 end
 
--- Admits readers or semaphore holders in order, until a waiter must wait. Returns an outcome.
+-- Grants the lock to waiting readers or semaphore holders in queue order, until one must wait.
+-- Returns NO_WAITER, MUST_WAIT or UNFINISHED.
 --
--- If thousands were admitted at once, their provisional grants would expire before their clients
--- could confirm them all. So once the lock has a crowd, only a heartbeat admits more, and no more
--- than it can confirm. A script that stops for this reason asks the next waiter for a heartbeat.
+-- Each waiter must confirm its grant with a heartbeat before a short TTL ends. If thousands were
+-- granted at once, their clients could not confirm them all in time. So above CROWD_SIZE holders,
+-- only a heartbeat makes more grants, and no more than the number of waiters that it asks about. A
+-- script that stops at this limit notifies the next waiter, whose client then sends a heartbeat.
 local function admit_waiters(context, record)
   local n_left = math.max(CROWD_SIZE - record.size, context.n_heartbeat_entries or 0)
   while true do
@@ -167,8 +191,9 @@ local function admit_waiters(context, record)
       local holder = holders[waiter.owner]
       if holder and holder.revoked then break end
       entries[i] = waiter.entry
-      -- An owner has only one holder. If this waiter's owner is one already, it gets no grant here:
-      -- its next heartbeat finds the entry gone, and it re-enters.
+      -- If the waiter's owner already has the lock, a second grant would overwrite the first. Only
+      -- remove such a waiter from the queue. Its next heartbeat finds the entry gone, and the
+      -- client repeats the acquire, which re-enters the lock.
       if not holder then holds[#holds + 1], holders[waiter.owner] = waiter, waiter end
     end
     if entries[1] and not grant_to_waiters(context, record, entries, holds) then
@@ -179,16 +204,18 @@ local function admit_waiters(context, record)
       --@import notify_waiter
       notify_waiter(next_waiter.subscriber, context.counter, next_waiter.id .. ' 0')
     end
-    -- A waiter that re-enters leaves its permit to the next one.
+    -- A waiter whose owner already had the lock has not used the permit that was planned for it. In
+    -- that case, loop again to offer the permit to the next waiter.
     if #holds == #waiters or outcome ~= MUST_WAIT then return outcome end
     n_left = n_left - #waiters
   end
 end
 
--- Grants a free lock to its first live waiter. Returns an outcome.
+-- Grants a free lock to its first live waiter. Returns NO_WAITER, MUST_WAIT or UNFINISHED.
 --
--- If the server rejects a write, it will reject those of a newcomer too, and the waiter gets the
--- error from its own request.
+-- If Redis rejects a write, the result is NO_WAITER and the error is not reported. No new request
+-- can overtake the waiter, because Redis rejects its writes in the same way. The waiter gets the
+-- error from its own next request.
 local function hand_off(context)
   local outcome, entry, subscriber, mode, count_field, grant_field, terms, ttl_ms =
     live_waiter_at(context, '0')
@@ -197,7 +224,8 @@ local function hand_off(context)
     --@import new_record, admit_waiters
     return admit_waiters(context, new_record(context.lock, context.now_us))
   end
-  -- Delete first, so that a handoff works at maxmemory.
+  -- Remove the waiter before writing the grant: at maxmemory, Redis lets a script add data only
+  -- after it has made another write.
   if redis.pcall('ZREM', context.queue, entry) ~= 1 then return NO_WAITER end
   local hold_id, granted_ms = string.sub(grant_field, 2), ttl_ms
   if not take_successor(context, hold_id) then
@@ -215,14 +243,16 @@ local function hand_off(context)
   return MUST_WAIT
 end
 
--- Serves the waiters of any lock. Returns an outcome. The record is out of date afterwards.
+-- Grants a lock, free or partly held, to as many waiters as it has room for. Returns NO_WAITER,
+-- MUST_WAIT or UNFINISHED. A caller that still needs record must read it again afterwards.
 local function serve_queue(context, record)
   if record.size > 0 then return admit_waiters(context, record) end
   return hand_off(context)
 end
 
--- Whether the caller has the next waiter, and must therefore poll when the lock expires. Clients
--- with an overdue heartbeat are ignored, because they may be dead by then.
+-- Returns whether the next waiter in the queue belongs to the calling client. That client must send
+-- a heartbeat when the lock expires, because an expiry triggers no handoff by itself. Waiters of
+-- clients with an overdue heartbeat are skipped, since they may be dead by then.
 local function is_next(context)
   for position = 0, MAX_OVERDUE_WAITERS - 1 do
     local entry = redis.call('ZRANGE', context.queue, position, position)[1]

@@ -1,27 +1,30 @@
--- A hold is one acquisition of a lock. The client describes it in one text, which is both a script
--- argument and the hold's entry in the wait queue.
+-- A hold is one acquisition of a lock. The client encodes it as one string, which serves both as a
+-- script argument and as the hold's member of the wait queue. This file also has the tombstones:
+-- the ids of canceled holds, which a delayed request must not acquire.
 
--- enum pawl_mode.
+-- The values of enum pawl_mode in pawl.h, as strings.
 local EXCLUSIVE_MODE = '0'
 local SHARED_MODE = '1'
 local SEMAPHORE_MODE = '2'
 
--- The text has these fields, and each ends with a NUL. The client formats the fields of the plain
--- record (see record.lua), so the common paths unpack only the first ones and copy them.
+-- An encoded hold has the fields below, each followed by a NUL. The client already formats
+-- count_field, grant_field and terms as the lock's hash stores them (see record.lua), so the fast
+-- paths can copy them without parsing.
 --   version, mode
 --   subscriber, deadline_us   a waiter's client and its timeout (0: none); otherwise '' and 0
 --   count_field, grant_field  "<owner>:<hold id>" and "@<hold id>"
 --   terms                     "<lease ms> <max lifetime ms, 0: none> <version> <holder info>"
 --   ttl_ms                    the lease, or the maximum lifetime if that is shorter
---   limit, requested_ms
+--   limit, requested_ms       a semaphore's number of permits (otherwise 0); when the wait began
 local TERMS_PATTERN = '(%d+) (%d+) ' .. FORMAT_VERSION .. ' ()'
 
--- Returns the owner and the hold id.
+-- Extracts the owner and the hold id from the field names "<owner>:<hold id>" and "@<hold id>".
 local function split_fields(count_field, grant_field)
   return string.sub(count_field, 1, -#grant_field - 1), string.sub(grant_field, 2)
 end
 
--- Returns a table of strings, or nil if the text has another format.
+-- Decodes a hold from a script argument or a queue entry. Returns a table of strings, or nil if the
+-- text is not in this version's format.
 local function parse_hold(text)
   local ok, version, mode, subscriber, _, count_field, grant_field, terms, ttl_ms, limit,
     requested_ms = pcall(struct.unpack, 'ssssssssss', text)
@@ -33,7 +36,9 @@ local function parse_hold(text)
           subscriber = subscriber, requested_ms = requested_ms}
 end
 
--- Makes acquire reject a hold id until until_us. Returns the server's error, if any.
+-- Marks a hold id as canceled until until_us. An acquire with this id that was delayed in the
+-- network is then rejected, instead of taking a lock that nobody would release. Returns the
+-- server's error, if any.
 local function write_tombstone(tombstones, hold_id, until_us, now_us)
   -- model: exactly_once/tombstone
   local reply = redis.pcall('ZADD', tombstones, until_us, hold_id)
@@ -44,7 +49,8 @@ local function write_tombstone(tombstones, hold_id, until_us, now_us)
   return nil
 end
 
--- The second result is the server's error, if any. A key that cannot be read rejects every id.
+-- Returns whether a hold id was canceled, and the server's error, if any. If the tombstones cannot
+-- be read, every id counts as canceled, which is the safe choice.
 local function has_tombstone(tombstones, hold_id)
   local reply = redis.pcall('ZSCORE', tombstones, hold_id)
   return reply ~= false, reply and reply.err

@@ -1,20 +1,20 @@
--- A holder is an owner that has the lock. These are its rules, for both forms of the record. They
--- change only the table: save_holder in record.lua stores it.
+-- A holder is an owner that has the lock. The functions here change only the Lua table that
+-- describes a holder; save_holder in record.lua writes it to Redis. The table has these fields:
 --
 --   owner, token, granted_ms, max_lifetime_ms, holder_info   strings, fixed at the grant
 --   holds             "<hold id>:<mode>:<handles> " for each hold; '' after the last release
 --   expires_ms        when its lease ends
---   lease_ms          the lease that was requested last, for operators
---   longest_lease_ms  never decreases, so no handle relies on a longer lease
+--   lease_ms          the lease that was requested last, which is shown to operators
+--   longest_lease_ms  the longest lease so far; no client counts on more time than this
 --   min_hold_ms       the longest minimum hold time of the holds that were released so far
---   revoked
---   field, count_field         where it is stored, or nil
---   plain_id, plain_lease_ms   what a plain record has stored
+--   revoked           true if an operator has forbidden further renewals
+--   field, count_field         the names of its two hash fields, or nil if it is not stored yet
+--   plain_id, plain_lease_ms   the stored hold id and lease, if the record has the plain form
 
--- A lease that prolongs nothing.
+-- Pass this as lease_ms to leave a holder's expiry unchanged.
 local KEEP_EXPIRY = 0
 
--- A holder without holds or time.
+-- Returns a new holder table. The caller must still add its holds and set its expiry.
 local function new_holder(hold, token, granted_ms)
   local lease_ms = hold.lease_ms + 0
   return {owner = hold.owner, token = token, granted_ms = granted_ms,
@@ -26,7 +26,7 @@ local function has_hold(holder, id)
   return string.find(holder.holds, id .. ':', 1, true) ~= nil
 end
 
--- The element of holder.holds for a hold with one handle.
+-- Formats a new hold for the list holder.holds, with a re-entry count of 1.
 local function format_hold(id, mode)
   return id .. ':' .. mode .. ':1 '
 end
@@ -35,7 +35,7 @@ local function add_hold(holder, id, mode)
   if not has_hold(holder, id) then holder.holds = holder.holds .. format_hold(id, mode) end
 end
 
--- Returns whether the hold was there.
+-- Removes the hold with this id from holder.holds. Returns false if it was not there.
 local function remove_hold(holder, id)
   local first = string.find(holder.holds, id .. ':', 1, true)
   if not first then return false end
@@ -44,7 +44,8 @@ local function remove_hold(holder, id)
   return true
 end
 
--- Returns the number of holds, and the number of handles that share them.
+-- Returns the holder's number of holds, and its re-entry count. The latter can be higher, because
+-- re-entries within one client are handles that share a hold.
 local function count_holds(holder)
   local n_holds, n_handles = 0, 0
   for handles in string.gmatch(holder.holds, '%x+:%d:(%d+) ') do
@@ -53,26 +54,29 @@ local function count_holds(holder)
   return n_holds, n_handles
 end
 
--- Copies the numbers of handles from a list in the form of holder.holds. Only operators read them.
+-- Updates the re-entry count of each hold from holds, a list of "<hold id>:<mode>:<handles> " that
+-- the client has sent. The counts are only shown to operators; no locking rule uses them.
 local function update_handles(holder, holds)
   for hold, handles in string.gmatch(holds, '(%x+:%d:)(%d+)') do
     holder.holds = string.gsub(holder.holds, hold .. '%d+', hold .. handles)
   end
 end
 
--- The latest expiry that a lease from now may have.
+-- Returns when a lease that starts now ends: after lease_ms, or at the end of the holder's maximum
+-- lifetime if that is earlier.
 local function lease_end_ms(holder, lease_ms, now_ms)
   if holder.max_lifetime_ms == '0' then return now_ms + lease_ms end
   return math.min(now_ms + lease_ms, holder.granted_ms + holder.max_lifetime_ms)
 end
 
--- Makes the holder last at least lease_ms, up to its maximum lifetime. It never moves the expiry
--- earlier, so requests may be delayed, duplicated and reordered.
+-- Extends the holder's expiry to at least lease_ms from now, but not beyond its maximum lifetime. A
+-- short lease never cuts a longer one, so a delayed, duplicated or reordered request is harmless.
 local function prolong(holder, lease_ms, now_ms)
   if lease_ms == KEEP_EXPIRY then return end
   holder.lease_ms, holder.longest_lease_ms = lease_ms, math.max(holder.longest_lease_ms, lease_ms)
   holder.expires_ms = math.max(holder.expires_ms, lease_end_ms(holder, lease_ms, now_ms), now_ms)
-  -- After a backward clock step, the stored expiry can be further away than any lease. No handle
-  -- relies on more than the longest lease, so cut it to that.
+  -- After the server's clock has stepped back, the stored expiry can be far in the future, and a
+  -- crashed holder would block the lock until then. Limit it to the holder's longest lease: no
+  -- client counts on more time than that.
   holder.expires_ms = math.min(holder.expires_ms, now_ms + holder.longest_lease_ms)
 end

@@ -1,44 +1,50 @@
--- Reads and writes the recovery marker. recovery.lua uses it.
+-- Reads and writes the recovery marker, the hash by which scripts notice that the server may have
+-- lost locks in a restart, a failover or a flush. recovery.lua then starts a recovery period.
 --
--- The marker is a hash, and becomes the table marker:
+-- The hash, and the Lua table marker that it is read into, have these fields:
 --   replid   the replication ID that the data belongs to. A restart or a promotion changes the ID.
---   epoch    a primary that the sentinels choose again keeps its ID, but not its epoch. In a
---            cluster: the latest epoch at which this was still the primary.
---   process  the server process, and how often it had changed its role
---   flushes  how often a cluster's primary had been flushed, and imports how often it had received
---            keys from other shards
---   period   the longest period, and therefore the longest lease, of recent clients
---   expires  no lease ends later than this, in ms
---   noticed  when a script noticed the last change of replid, in us
+--   epoch    on Sentinel, the configuration epoch. It reveals a failover even if the sentinels
+--            choose a former primary that has kept its ID. In a cluster, the latest epoch in which
+--            this node was known to be the primary.
+--   process  the server's run id, and how often that process had changed its role
+--   flushes  in a cluster, how often this primary had been flushed
+--   imports  in a cluster, how often this primary had received keys from other shards
+--   period   the longest recovery_period, and therefore the longest lease, of recent clients
+--   expires  the time by which all leases granted so far will have ended, in ms
+--   noticed  when a script last noticed a possible data loss, in us
 --   start    when the last recovery started, or will start at the latest, in us
---   wait     how long it lasts, in ms; 0 once it is over
+--   wait     the length of that recovery, in ms; 0 once it is over
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
---   witness  "<run id> <replication ID>" of the old primary that can end the recovery, or ''
+--   witness  "<run id> <replication ID>" of the old primary, if it may be able to prove that the
+--            failover lost nothing; otherwise ''
 --   saved    when any of the fields above last changed, in us
---   contact  when a cluster's primary last found that it reaches the majority, in us
---   pong     the newest pong at the last check of the contact, and earlier_pong the one before, in us
+--   contact  when a cluster's primary last found that it reaches most other primaries, in us
+--   pong     the time of the newest pong at the last such check, in us
+--   earlier_pong  the time of the newest pong that is clearly older: see record_pongs
 -- The preStop hook adds the field migrations: see has_finished_migrations.
 --
 -- A cluster node has no key of its own: resharding can move any key to another node. So the node
 -- keeps copies of its marker under the first MARKER_COPIES hash tags that it serves. The tags are
 -- the numbers below MARKER_TAGS. A copy is a table of its key, replid and saved.
 --
--- A location tells a script where to look. It is '' outside a cluster. Otherwise it has these parts,
--- separated by spaces, with commas inside a list:
+-- The client tells a script where to look for the copies, in a string called the location. It is ''
+-- outside a cluster. Otherwise it has these parts, separated by spaces, with commas inside a list:
 --   the first tags that the node serves, according to the client's slot map, which may be outdated
 --   the tags of its first and last slot, for a node that has few slots left
 --   the tag of the lock's slot, for a node that serves none of the others, and 'asking' if the
 --     request follows an ASK redirect
 --   the marker's name before the tag
 
--- Returns the places of the first n_max copies, whether or not they hold one. Redis counts each
--- access to another node's slot as an error, so the search starts with the client's list.
+-- Returns up to n_max keys under which this cluster node can keep a copy of its recovery marker, as
+-- tables {key, replid, saved}. The keys need not exist yet. The search starts with the hash tags
+-- that the client suggests, because Redis counts each access to another node's slot as an error.
 local function list_copies(location, n_max)
   local listed_tags, end_tags, lock_tag, asking, stem =
     string.match(location, '^(%S+) (%S+) ([^ ,]+)(%S*) (.*)')
-  -- After ASKING, a slot that is being imported looks like the node's own. The source may still have
-  -- its copy there, and MIGRATE fails if the key exists on both nodes. So such a request adds a copy
-  -- only to a node that has none, and under another name.
+  -- After ASKING, a slot that is being imported looks like one of this node's own. The source node
+  -- may still have its marker in that slot, and MIGRATE fails if a key exists on both nodes. So a
+  -- request after ASKING creates a copy only if this node has none, and adds ":importing" to its
+  -- name.
   local is_asking = asking ~= ''
   local copies = {}
   local function try_tag(tag, suffix)
@@ -58,8 +64,9 @@ local function list_copies(location, n_max)
   return copies
 end
 
--- Redis 8.0 looks for a key of a migrating slot in the previous command's slot, and then rejects
--- it. A command without keys resets that slot.
+-- Call this between an access to the recovery marker and one to the lock, which is in another slot.
+-- If the lock's slot is migrating, Redis 8.0 looks for the key in the previous command's slot, and
+-- rejects the command. Any command without keys, such as TIME, makes Redis forget that slot.
 local function leave_marker_slot()
   redis.call('TIME')
 end
@@ -78,8 +85,8 @@ local function read_marker(key)
           saved = tonumber(fields[16]) or 0}
 end
 
--- Returns a primary's marker and the places of its copies, or nil if it serves no slot.
--- replication is the text of INFO replication.
+-- Reads the recovery marker. Returns it and the list of keys to which save_marker must write it, or
+-- nil on a cluster node that serves no slot. replication is the output of INFO replication.
 local function load_marker(key, location, replication)
   if location == '' then
     local marker = read_marker(key)
@@ -88,13 +95,17 @@ local function load_marker(key, location, replication)
   local copies = list_copies(location, MARKER_COPIES)
   if #copies == 0 then return nil end
   local chosen, is_own = choose_copy(copies, replication)
-  -- The node may have received so many lower tags that none of its copies is among the first.
+  -- Resharding may have given this node so many slots with lower tag numbers that none of its own
+  -- marker copies is among the first MARKER_COPIES tags. In that case, search all its tags.
   if not is_own then chosen = choose_copy(list_copies(location, math.huge), replication) end
   return read_marker(chosen.key), copies
 end
 
--- Only the first copy has the contact. If that copy leaves the node, the next script therefore
--- checks the marker in full, and makes a new copy.
+-- Writes one copy of the recovery marker. Returns the server's error, if any.
+--
+-- Only the first copy stores contact, the time of the last successful majority check. If resharding
+-- moves that copy away, the next script sees no recent check. It then takes the slow path, which
+-- also replaces the missing copy.
 local function write_copy(copy, marker, is_first)
   local fields = {}
   for field, value in pairs(marker) do
@@ -102,15 +113,17 @@ local function write_copy(copy, marker, is_first)
     table.insert(fields, field)
     table.insert(fields, field == 'contact' and not is_first and '0' or text)
   end
-  -- Delete first, so that this works at maxmemory. No marker has this field.
+  -- At maxmemory, Redis accepts HSET only after the script has made another write. Deleting a field
+  -- that does not exist counts as one.
   local reply = redis.pcall('HDEL', copy.key, '')
   if type(reply) == 'number' then reply = redis.pcall('HSET', copy.key, unpack(fields)) end
   if type(reply) == 'table' then return reply.err end
   copy.replid, copy.saved = marker.replid, marker.saved
 end
 
--- Sets fields of a marker from load_marker, and brings its copies up to date. Returns the server's
--- error, if any. model: marker/save
+-- Sets the given fields in a recovery marker from load_marker, and writes it to each of its keys
+-- (copies) that is out of date. Returns the server's error, if any.
+-- model: marker/save
 local function save_marker(marker, copies, fields, now_us)
   local is_about_contact = {contact = true, pong = true, earlier_pong = true}
   local is_changed, has_new_state = false, false

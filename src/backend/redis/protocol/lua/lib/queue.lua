@@ -4,13 +4,16 @@
 -- the successor (see handoff.lua), under "@<hold id>".
 
 local MAX_WAITERS = 10000
--- Also the time after which the waiters of a silent client are swept.
+-- The TTL of the queue's keys. The waiters of a client that has sent no heartbeat for this long are
+-- removed from the queue.
 local QUEUE_TTL_MS = 10000
 local SWEEP_INTERVAL_MS = 5000
--- A ticket this far in the future shows that the clock has stepped back.
+-- A waiter's ticket is normally the time when it joined. A ticket this far in the future shows that
+-- the server's clock has stepped back.
 local CLOCK_STEP_US = 1000000
 
--- Returns nil if the entry has another format.
+-- Returns the subscriber name of the client that a queue entry belongs to, or nil if the entry is
+-- not in this version's format.
 local function subscriber_of(entry)
   local ok, version, _, subscriber = pcall(struct.unpack, 'sss', entry)
   return ok and version == FORMAT_VERSION and subscriber or nil
@@ -26,11 +29,12 @@ end
 
 -- Records that the calling client is alive. Returns the server's error, if any.
 --
--- A client sends its next heartbeat only after this reply. If replies are slow, it would look dead
--- in between, so its latency is added to the time.
+-- A client sends its next heartbeat only after it has received this reply. On a slow network, it
+-- would be taken for dead in between. So the stored time is now plus the client's latency.
 local function record_heartbeat(context, latency_us)
   local heartbeats, oldest_us = context.heartbeats, context.now_us - QUEUE_TTL_MS * 1000
-  -- Delete first, so that waiters stay alive at maxmemory.
+  -- Remove old heartbeats first: at maxmemory, Redis accepts the ZADD below only after another
+  -- write. Without that ZADD, live waiters would be taken for dead.
   local reply = redis.pcall('ZREMRANGEBYSCORE', heartbeats, '0', oldest_us)
   if type(reply) == 'table' then return reply.err end
   redis.call('ZADD', heartbeats, context.now_us + latency_us, context.subscriber)
@@ -38,8 +42,9 @@ local function record_heartbeat(context, latency_us)
   return nil
 end
 
--- Whether a waiter joined, or its client sent a heartbeat, within window_us. A time further in the
--- future was written before a backward clock step, and counts only with accept_future.
+-- Returns whether a waiter has joined, or its client has sent a heartbeat, in the last window_us.
+-- After a backward clock step, these times can be far in the future. Such a time counts as recent
+-- only if accept_future is set.
 local function seen_within(context, entry, subscriber, window_us, accept_future)
   local age_us = context.now_us - redis.call('ZSCORE', context.queue, entry)
   if age_us <= window_us and (accept_future or age_us >= -window_us) then return true end
@@ -60,7 +65,8 @@ local function sweep_dead_waiters(context)
   end
 end
 
--- Once per SWEEP_INTERVAL_MS, renews the TTL of the queue and sweeps it.
+-- At most once per SWEEP_INTERVAL_MS, renews the queue's TTL and removes the waiters of dead
+-- clients. The remaining TTL shows when this was last done.
 local function maintain_queue(context)
   local ttl_ms = redis.call('PTTL', context.queue)
   if ttl_ms > QUEUE_TTL_MS - SWEEP_INTERVAL_MS and ttl_ms <= QUEUE_TTL_MS then return end
@@ -71,8 +77,9 @@ local function maintain_queue(context)
   end
 end
 
--- Adds a waiter, or keeps its position if it is already queued. old_ticket is a position to resume
--- (0: none). Returns the ticket and whether the queue was empty, or nil, nil and an error reply.
+-- Adds a waiter to the queue, or keeps its position if it is already there. A waiter that returns
+-- passes its former score as old_ticket to get its place back; others pass 0. Returns the waiter's
+-- ticket (its score) and whether the queue was empty, or nil, nil and an error reply.
 local function enqueue(context, entry, old_ticket, latency_us)
   -- model: handoff/join
   local queue, now_us = context.queue, context.now_us
@@ -83,7 +90,8 @@ local function enqueue(context, entry, old_ticket, latency_us)
   end
 
   local ticket = old_ticket > 0 and old_ticket or now_us
-  -- After a backward clock step, recent tickets would sort before older waiters: append instead.
+  -- The queue is sorted by the time of joining. After a backward clock step, a new waiter would
+  -- sort before older ones, so give it the last waiter's score plus one instead.
   if n_waiters > 0 and redis.call('ZCOUNT', queue, context.now_text, '+inf') > 0 then
     local last_ticket = redis.call('ZRANGE', queue, '-1', '-1', 'WITHSCORES')[2]
     if old_ticket == 0 or old_ticket <= now_us and last_ticket - now_us > CLOCK_STEP_US then
@@ -94,8 +102,9 @@ local function enqueue(context, entry, old_ticket, latency_us)
   local added = redis.pcall('ZADD', queue, 'NX', score, entry)
   if type(added) == 'table' then return nil, nil, {PAWL_ESERVER, now_us, added.err} end
   if added == 0 then ticket = redis.call('ZSCORE', queue, entry) + 0 end
-  -- A waiter counts as alive if its ticket or its client's heartbeat is recent. An old or shifted
-  -- ticket would make this one look dead at once, and a slow reply soon, so record a heartbeat.
+  -- A waiter counts as alive if its ticket (normally its time of joining) or its client's heartbeat
+  -- is recent. Record a heartbeat if the ticket is not enough: when it is not the current time, or
+  -- when the client's replies are so slow that its first heartbeat would come too late.
   if old_ticket > 0 or latency_us > 0 or math.abs(ticket - now_us) > CLOCK_STEP_US then
     --@import record_heartbeat
     record_heartbeat(context, latency_us)
@@ -104,14 +113,15 @@ local function enqueue(context, entry, old_ticket, latency_us)
   return ticket, n_waiters == 0
 end
 
--- What a client that polls needs to time its next heartbeat: the number of waiters before a ticket,
--- and for how many ms the holder has had the lock (0: unknown).
+-- Returns {the number of waiters ahead of ticket, for how many ms the current holder has had the
+-- lock (0: unknown)}. A client without Pub/Sub uses these to decide when to poll next.
 local function describe_position(queue, ticket, record)
   local held_ms = record.plain and record.now_ms - record.plain.granted_ms or 0
   return {redis.call('ZCOUNT', queue, '0', ticket - 1), math.max(held_ms, 0)}
 end
 
--- Whether a lock has the plain record of another owner.
+-- A cheap test for the fast path of acquire. Returns true only if the lock has a plain record (one
+-- exclusive hold) whose owner differs from the one in count_field, so this is no re-entry.
 local function is_held_by_another(lock, count_field)
   local fields = redis.pcall('HLEN', lock) == 2 and redis.call('HKEYS', lock)
   local owner = string.sub(count_field, 1, -PLAIN_FIELD_LENGTH)
@@ -119,8 +129,9 @@ local function is_held_by_another(lock, count_field)
          not string.find(fields[1] .. fields[2], owner, 1, true)
 end
 
--- enqueue for the common case under contention, in which others already wait. The arguments end
--- with n_new pairs of a ticket, as a string, and an entry. Returns whether all of them were added.
+-- The fast path for joining a queue that already has waiters. The arguments from first_ticket on
+-- are n_new pairs of a score, as a string, and a queue entry. Returns whether all were added. If
+-- not, for example because the queue is full or its TTL must be renewed, the caller uses enqueue.
 local function enqueue_behind_others(queue, n_new, first_ticket, ...)
   local n_waiters = redis.pcall('ZCARD', queue)
   if n_waiters == 0 or type(n_waiters) == 'table' then return false end
@@ -130,9 +141,9 @@ local function enqueue_behind_others(queue, n_new, first_ticket, ...)
          redis.pcall('ZADD', queue, 'NX', first_ticket, ...) == n_new
 end
 
--- enqueue_behind_others for a semaphore without a free permit. Takes the texts of requests, and
--- stops before the first that needs any other rule. Their tickets are consecutive.
--- Returns how many requests it has served.
+-- The fast path for a batch of acquires (entries) of a semaphore that has no free permit: queues
+-- them with one ZADD and consecutive tickets. Stops before the first request that does not want to
+-- wait, has another limit, or whose owner has a permit. Returns the number of queued requests.
 local function enqueue_for_permits(lock, queue, entries, first_ticket, now_us)
   local record = read_record(lock, now_us)
   if not record or has_room(record) or is_sweep_due(record) then return 0 end
@@ -153,10 +164,11 @@ local function enqueue_for_permits(lock, queue, entries, first_ticket, now_us)
   return n_new > 0 and enqueue_behind_others(queue, n_new, unpack(members)) and n_new or 0
 end
 
--- Removes a waiter, and the heartbeats with the last one.
+-- Removes a waiter from the queue. If it was the last one, also deletes the heartbeats key.
 local function dequeue(queue, heartbeats, entry)
   -- model: handoff/leave
-  -- Use pcall: while its slot migrates, a key that has just become empty cannot be read.
+  -- Use pcall: removing the last waiter deletes the key, and a cluster node refuses any access to a
+  -- missing key whose slot is migrating.
   if redis.pcall('ZREM', queue, entry) == 1 and redis.pcall('EXISTS', queue) == 0 then
     redis.pcall('DEL', heartbeats)
   end

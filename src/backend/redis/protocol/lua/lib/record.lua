@@ -2,7 +2,7 @@
 --
 -- The plain form stores one exclusive hold. Both field names contain the hold id, so a client
 -- releases it with HDEL:
---   <owner>:<hold id>   the number of handles
+--   <owner>:<hold id>   the re-entry count: the number of handles that share the hold
 --   @<hold id>          "<granted us> <token> <terms>"; hold.lua describes the terms
 -- The group form (group.lua) stores everything else. save_holder converts a record when it must.
 --
@@ -10,41 +10,47 @@
 --   lock, now_ms, mode, limit
 --   size      the number of holders; 0 if the lock is free
 --   plain     the holder of a plain record
---   foreign   the key is not a record of this version, and must not be changed
---   error     if it is not a lock either: PAWL_EWRONGTYPE or PAWL_EVERSION
---   ttl_ms    of a plain record or a foreign key
---   swept_ms, next_sweep_ms   of a group
+--   foreign   true if the key is not a pawl lock of this format version, and must not be changed
+--   error     PAWL_EWRONGTYPE or PAWL_EVERSION, if a foreign key is not another library's lock
+--   ttl_ms    the key's PTTL, for a plain record or a foreign key
+--   swept_ms, next_sweep_ms   only for a group: the last and the next check for expired holders
 
 local PLAIN_PREFIX = '@'
--- Of "@<hold id>". A group has at least three fields, and no foreign lock has such a name.
+-- The length of the field name "@<hold id>". A two-field hash with a name of this length is taken
+-- for a plain record: a group has at least three fields, and other libraries use no such name.
 local PLAIN_FIELD_LENGTH = 33
 local PLAIN_GRANT_PATTERN = '^(%d+)%d%d%d (%d+) ' .. TERMS_PATTERN
--- Matches the grant of a plain record, or the header of a group, in any version.
+-- Extracts the format version, such as "v2", from the value of a lock's "@..." field. It must match
+-- the records of all versions of pawl, so that a version conflict can be reported.
 local VERSION_PATTERN = '^[%dm][%d ]* (v%d+)'
--- Larger hashes of other clients are only sampled, because reading them would block the server.
+-- If a hash that pawl did not write has more fields than this, only a sample of them is read to
+-- decide whether it is a lock. Reading all of them would block the server.
 local MAX_FOREIGN_FIELDS = 512
 local FOREIGN_SAMPLE_FIELDS = 64
 local MAX_COUNT_DIGITS = 9
 
--- Writes the plain record of a free lock. Returns the server's error, if any.
+-- Grants a free lock exclusively, by writing its two-field (plain) record and setting the TTL.
+-- Returns the server's error, if any.
 local function create_plain_record(lock, count_field, grant_field, terms, token, ttl_ms, now_text)
   -- model: lease/grant
   local grant = now_text .. ' ' .. token .. ' ' .. terms
   local reply = redis.pcall('HSET', lock, count_field, '1', grant_field, grant)
   if reply == 2 then reply = redis.pcall('PEXPIRE', lock, ttl_ms) end
   if reply == 1 then return nil end
-  -- A user without PEXPIRE permission must not leave a lock that never expires.
+  -- A write has failed. Delete the key, so that a user who may run HSET but not PEXPIRE does not
+  -- leave a lock that never expires.
   redis.pcall('DEL', lock)
   return reply.err
 end
 
--- The record of a free lock.
+-- Returns the table that describes a free lock. Runs no Redis command.
 local function new_record(lock, now_us)
   return {lock = lock, now_ms = (now_us - now_us % 1000) / 1000, mode = EXCLUSIVE_MODE, limit = '0',
           size = 0}
 end
 
--- Reads a hash with two fields. Returns whether it is a plain record.
+-- Reads a lock whose hash has two fields into record.plain. Returns false if the fields are not
+-- those of pawl's plain record (one exclusive hold).
 local function read_plain(record)
   local field, grant, count_field, handles = unpack(redis.call('HGETALL', record.lock))
   if string.sub(field, 1, 1) ~= PLAIN_PREFIX then
@@ -105,14 +111,16 @@ local function read_record(lock, now_us)
   return record
 end
 
--- Whether a holder of a group may have expired, or the clock has stepped back.
+-- Returns whether all holders of a group record must be checked for expiry: the earliest expiry may
+-- have passed, or the clock has stepped back since the last check.
 local function is_sweep_due(record)
   local now_ms = record.now_ms
   return record.swept_ms and (now_ms > record.next_sweep_ms or now_ms < record.swept_ms)
 end
 
--- read_record for scripts that write. It first removes expired holders, and repairs an expiry that
--- is missing (PERSIST) or later than any lease allows (a backward clock step).
+-- Reads a lock for a script that may change it. Unlike read_record, it removes expired holders, and
+-- repairs a TTL that is missing (after PERSIST) or longer than the lease (after a backward clock
+-- step). Returns the record, or nil and the server's error.
 local function open_record(lock, now_us)
   local record, err = read_record(lock, now_us)
   if not record then return nil, err end
@@ -131,7 +139,8 @@ local function open_record(lock, now_us)
   return record
 end
 
--- Returns the holder that an owner can renew, re-enter and release, or nil.
+-- Returns owner's holder table, or nil if owner does not have the lock. A released holder that only
+-- remains for its minimum hold time is not returned, so it cannot be renewed or re-entered.
 local function find_holder(record, owner)
   if record.plain then return record.plain.owner == owner and record.plain or nil end
   if not record.swept_ms then return nil end
@@ -142,8 +151,8 @@ local function find_holder(record, owner)
   return parse_holder(field, text)
 end
 
--- find_holder for the owners of a list of holds, with one read. The record must be a group or
--- free. Returns a table that is indexed by owner.
+-- Finds out with one HMGET which owners of a list of holds already have the lock. The lock must be
+-- free or have a group record. Returns a table that maps those owners to their holders.
 local function find_holders(record, holds)
   local holders = {}
   if not (record.swept_ms and holds[1]) then return holders end
@@ -159,7 +168,7 @@ local function find_holders(record, holds)
   return holders
 end
 
--- Returns the holders whose lease lasts, and the expired ones.
+-- Reads all holders of a lock. Returns two lists: the live holders, and the expired ones.
 local function list_holders(record)
   if not record.swept_ms then return {record.plain}, {} end
   local fields, live, expired = redis.call('HGETALL', record.lock), {}, {}
@@ -170,14 +179,16 @@ local function list_holders(record)
   return live, expired
 end
 
--- The time until a holder may expire, as PTTL would report it.
+-- Returns the time in ms until the first holder may expire. As with PTTL, -2 means that the lock is
+-- free, and -1 that it has no expiry.
 local function next_expiry_ms(record)
   if record.size == 0 then return NO_KEY end
   return record.ttl_ms or math.max(record.next_sweep_ms - record.now_ms, 0)
 end
 
--- Stores a new or changed holder. A plain record stays plain if only its expiry or its number of
--- handles has changed. Returns the server's error, if any.
+-- Writes a new or changed holder to Redis. A plain (two-field) record keeps its form if only the
+-- expiry or the re-entry count has changed. Any other change converts it to the group form. Returns
+-- the server's error, if any.
 local function save_holder(record, holder)
   if not (record.plain and not holder.revoked and holder.lease_ms == holder.plain_lease_ms and
           string.find(holder.holds, '^' .. holder.plain_id .. '%S+ $')) then
@@ -200,8 +211,8 @@ local function save_holder(record, holder)
   return nil
 end
 
--- Deletes the fields of n_holders holders, and the key with the last one.
--- Returns the server's error, if any.
+-- Deletes n_holders holders, whose hash fields are listed in fields. If no holder remains, deletes
+-- the whole key. Returns the server's error, if any.
 local function delete_holders(record, n_holders, fields)
   local reply = n_holders == record.size and redis.pcall('DEL', record.lock) or
                 redis.pcall('HDEL', record.lock, unpack(fields))
@@ -211,7 +222,7 @@ local function delete_holders(record, n_holders, fields)
   return nil
 end
 
--- Returns the server's error, if any.
+-- Deletes one holder from the lock's hash. Returns the server's error, if any.
 local function remove_holder(record, holder)
   return delete_holders(record, 1, {holder.field, holder.count_field})
 end

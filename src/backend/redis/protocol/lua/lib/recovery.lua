@@ -1,13 +1,14 @@
 -- The recovery period: after the server may have lost locks, it grants nothing until every lease
 -- that it gave out before has ended. This file runs the commands; recovery_rules.lua decides.
 --
--- A client with recovery_period passes the marker as a script's last key. These settings always
--- come first in ARGV, separated by spaces, and become the table client:
---   period    in ms; no lease of this client is longer
---   margin    how long other clients may still use an old primary, in ms
+-- A client with recovery_period passes the key of the recovery marker (marker.lua) as a script's
+-- last key. It passes these settings first in ARGV, separated by spaces. They are parsed into the
+-- table client:
+--   period    the recovery_period in ms; no lease of this client is longer
+--   margin    how long after a failover other clients may still use the old primary, in ms
 --   epoch     the sentinels' configuration epoch, or -1
---   age       for how long no other server can have been in use, in ms
---   location  only in a cluster, where the last key is a placeholder: see marker.lua
+--   age       for how long this server has provably been the only primary in use, in ms
+--   location  only in a cluster: where to find the marker. The last key is then a placeholder.
 
 local function read_info(section)
   local reply = redis.pcall('INFO', section)
@@ -19,7 +20,8 @@ local function read_cluster(subcommand)
   return type(reply) == 'string' and reply or ''
 end
 
--- Returns the texts for parse_history and find_witness.
+-- Returns the INFO and CLUSTER output from which parse_history and find_witness learn whether the
+-- server has restarted, changed its role or been flushed.
 local function read_history(replication, in_cluster)
   return {replication = replication, server = read_info('server'),
           stats = read_info('stats'), commandstats = read_info('commandstats'),
@@ -27,7 +29,9 @@ local function read_history(replication, in_cluster)
           nodes = in_cluster and read_cluster('NODES') or nil}
 end
 
--- Updates marker.contact if it is due. Returns an error if this primary may have been replaced.
+-- Checks that this cluster primary still reaches a majority of the primaries, unless a recent check
+-- has succeeded. Stores the time of a success in marker.contact. Otherwise returns an error
+-- message: the node may have been replaced, and must not grant locks.
 local function check_contact(marker, now_us)
   if math.abs(now_us - marker.contact) < CONTACT_CHECK_US then return nil end
   local nodes = redis.pcall('CLUSTER', 'NODES')
@@ -40,7 +44,9 @@ local function check_contact(marker, now_us)
   marker.contact = now_us
 end
 
--- Returns the reply and the times of check_recovery for a marker that is up to date.
+-- Converts an updated recovery marker into the results of check_recovery. During a recovery, these
+-- are the refusal to send to the client, the recovery's start and end, and the time from which
+-- holders may reclaim their locks. Otherwise the result is nil, or a reply with contact_err.
 local function describe_recovery(marker, client, contact_err, now_us)
   if marker.wait == 0 then return contact_err and {PAWL_ESERVER, now_us, contact_err} end
   local end_us = marker.start + marker.wait * 1000
@@ -49,12 +55,14 @@ local function describe_recovery(marker, client, contact_err, now_us)
     reply = {PAWL_ESERVER, now_us, 'TRYAGAIN Waiting for a majority of primaries; see pawl doctor'}
     end_us = now_us + marker.wait * 1000
   end
-  -- A reclaim extends a lease, so it needs the contact too.
+  -- A primary that cannot reach the majority (contact_err) may have been replaced. It must not let
+  -- holders reclaim their locks, because a reclaim extends a lease.
   local reclaims_from_us = contact_err and NOT_STARTED or marker.start + client.margin_ms * 1000
   return reply, marker.start, end_us, reclaims_from_us
 end
 
--- The uncommon part of check_recovery, with the same results.
+-- The slow path of check_recovery: starts, continues or ends a recovery period, and saves the
+-- recovery marker. Returns the same values as check_recovery.
 local function update_marker(key, client, replication, now_us)
   local stored, copies = load_marker(key, client.location, replication)
   local marker = {}
@@ -94,10 +102,13 @@ local function update_marker(key, client, replication, now_us)
   return reply, start_us, end_us, reclaims_from_us, amend_marker
 end
 
--- Returns nil if the server may grant locks. Otherwise returns the script's reply: either
--- {PAWL_ESERVER, now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}. During a
--- recovery it is followed by its start, its earliest end and the time from which it accepts
--- reclaims, all in us, and by a function that sets fields of the marker and returns any error.
+-- Checks whether the server may grant locks, and starts a recovery period if it may have lost some.
+-- Returns nil if it may grant. Otherwise returns the reply for the client: either {PAWL_ESERVER,
+-- now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}.
+--
+-- During a recovery there are four more results: its start, its earliest end, the time from which
+-- holders may reclaim their locks (all in us), and a function that sets fields of the recovery
+-- marker and returns any error.
 local function check_recovery(key, settings, now_us)
   local period_ms, margin_ms, epoch, age_ms, location =
     string.match(settings, '^(%d+) (%d+) (%S+) (%d+) ?(.*)')
@@ -116,7 +127,8 @@ local function check_recovery(key, settings, now_us)
     end
   end
 
-  -- The common case: no rule would change the marker.
+  -- The fast path: the marker shows no failover and no recovery, and already covers this client's
+  -- recovery period, so nothing needs to be written.
   local fields = redis.pcall('HMGET', key, 'replid', 'epoch', 'wait', 'period', 'expires', 'contact')
   if fields.err then return {PAWL_ESERVER, now_us, fields.err} end
   period_ms = period_ms + 0

@@ -1,22 +1,29 @@
--- The rules of the recovery period: pure functions from the text of INFO and CLUSTER NODES to a
--- decision. recovery.lua runs the commands, and describes the table client; see also marker.lua.
--- A rule's comment starts with the failure that it prevents. The text of a refused command is ''.
+-- The rules of the recovery period, during which a server that may have lost locks grants none.
+-- They are pure functions of the output of INFO and CLUSTER NODES; the output of a refused command
+-- is ''. recovery.lua runs the commands and describes the table client, and marker.lua describes
+-- the table marker.
 -- tests/backends/redis/scripts/test_recovery_rules.py runs the rules on the output of real servers.
 
 local NO_EPOCH = '-1'
 local NOT_STARTED = 2 ^ 53
--- A primary that is cut off keeps serving until it notices. That takes up to half of the default
--- cluster-node-timeout, and 1.5 s: see has_contact. This time and the margin together cover it.
+-- How long a cluster primary that is cut off can keep granting locks before it notices. That takes
+-- up to half of the default cluster-node-timeout plus 1.5 s (see has_contact). A new primary waits
+-- for this time plus the client's failover margin, which together cover it.
 local CONTACT_LOSS_US = 8000000
--- A successful check of the contact is valid for this long.
+-- After a primary has found that it reaches the majority, scripts skip that check for this long.
 local CONTACT_CHECK_US = 500000
--- See is_silent.
+-- A peer with an unanswered ping counts as unreachable once the ping, or the peer's last pong, is
+-- older than its limit here.
 local MAX_PING_AGE_US = 1000000
 local MAX_PONG_AGE_US = 3000000
--- See has_kept_running. The pings that wait during a pause bring news of other peers, from up to
--- half of cluster-node-timeout after its start. If that timeout is at least 4 s, such news is too
--- old by the time that the margin of a new primary ends.
+-- A cluster node without a pong in this time may have been paused and replaced: see
+-- has_kept_running.
+--
+-- After a pause, the node reads old pings from its sockets. Their gossip can advance the pong times
+-- of other peers, up to half of cluster-node-timeout past the start of the pause. If that timeout
+-- is at least 4 s, those times are too old to count when a new primary's failover margin ends.
 local PAUSE_US = 4000000
+-- Pongs that are closer together than this may have been read in one batch after a pause.
 local BUFFERED_PONG_US = 100000
 local ENOUGH_PONGS = 3
 
@@ -26,7 +33,8 @@ local ENOUGH_PONGS = 3
 local function parse_primary_replid(replication)
   local offset = string.find(replication, 'master_replid:', 1, true)
   if not offset then return nil, 'ERR recovery_period needs master_replid in INFO replication' end
-  -- A replica accepts writes if replica-read-only is off, and would grant its primary's locks.
+  -- Refuse a replica explicitly. With replica-read-only off it accepts writes, and would grant
+  -- locks that its primary grants to others.
   if string.find(replication, 'role:slave', 1, true) then
     return nil, 'READONLY The server is a replica.'
   end
@@ -42,20 +50,22 @@ local function count_flushes(commandstats)
          count_calls(commandstats, 'swapdb')
 end
 
--- Counts the commands that move keys between shards: one key at a time, or atomically.
+-- Returns how often this node has received keys from another shard, by MIGRATE (which runs
+-- RESTORE-ASKING) or by an atomic slot migration.
 local function count_imports(commandstats)
   return count_calls(commandstats, 'restore%-asking') + count_calls(commandstats, 'cluster|syncslots')
 end
 
--- Returns what a server process has done since it started, or nil if it does not report that.
--- texts has the INFO sections replication, server and commandstats, and in a cluster also cluster,
--- from CLUSTER INFO.
+-- Returns a table of the events since the server started that can lose locks, such as role changes
+-- and flushes, or nil if the server does not report them. texts has the INFO sections replication,
+-- server and commandstats. In a cluster, texts.cluster is the output of CLUSTER INFO.
 local function parse_history(texts)
   local stats, cluster = texts.commandstats, texts.cluster
   local run_id, uptime_s = string.match(texts.server, 'run_id:(%w+).-uptime_in_seconds:(%d+)')
   if not run_id or stats == '' or cluster == '' then return nil end
 
-  -- An election runs no command, but the candidate requests votes.
+  -- An automatic cluster failover does not appear in the command statistics. Detect it by the vote
+  -- requests that this node has sent as a candidate.
   local role_changes = tonumber(string.match(cluster or '', 'auth%-req_sent:(%d+)')) or 0
   for _, command in ipairs({'replicaof', 'slaveof', 'failover', 'cluster|failover'}) do
     role_changes = role_changes + count_calls(stats, command)
@@ -101,24 +111,30 @@ end
 
 -- ---- Whether a cluster's primary may have been replaced ----
 
--- Neither age is enough alone: a restart of this node resets the age of the pongs, and after a
--- pause it sends its pings late. A node without an address is never pinged.
+-- Returns whether a cluster peer has stopped answering this node's pings. Both ages are tested: a
+-- restart of this node makes the last pong look recent, and after a pause of this node the ping is
+-- recent. A peer without an address is never pinged, and counts as silent.
 local function is_silent(peer, now_us)
   if peer.ping_us == 0 then return not peer.has_address end
   return now_us - peer.ping_us > MAX_PING_AGE_US or now_us - peer.pong_us > MAX_PONG_AGE_US
 end
 
--- Whether this node has lately left a peer without a ping for longer than a running node would.
+-- Returns whether this node has recently gone longer without pinging peer than a running node
+-- would. That is a sign that this node was paused.
 local function is_neglected(peer, now_us)
   local ping_us = peer.ping_us > 0 and peer.ping_us or now_us
-  -- A peer that refuses connections, as after a crash, is pinged only after half of the timeout.
+  -- Allow more time for a disconnected peer, such as one that has crashed: Redis records a ping to
+  -- it only after half of cluster-node-timeout.
   local usual_us = peer.is_connected and PAUSE_US or CONTACT_LOSS_US
   return peer.has_address and ping_us - peer.pong_us > usual_us and now_us - ping_us < PAUSE_US
 end
 
--- Pongs that wait in the sockets during a pause all get the time at which the node resumes. Only an
--- earlier pong shows when it last had contact. The marker remembers that pong, because a running
--- node that pings all its peers at once also has pongs of only one time.
+-- Stores the time of the newest pong in marker.pong, and that of the newest clearly older pong in
+-- marker.earlier_pong.
+--
+-- Pongs that wait in the sockets while a node is paused all get the time at which it resumes, so
+-- only an older pong proves recent contact. The marker must remember that pong, because CLUSTER
+-- NODES also shows just one time on a healthy node that pings all its peers at once.
 local function record_pongs(marker, peers)
   local times_us, newest_us = {marker.pong}, 0
   for _, peer in ipairs(peers) do
@@ -133,13 +149,15 @@ local function record_pongs(marker, peers)
   marker.pong = newest_us
 end
 
--- A primary can be paused until it is replaced. When it resumes, it has no unanswered pings yet, so
--- no peer looks silent. But a running node pings another peer every second, and has recent pongs.
+-- Returns whether recent pongs show that this cluster primary was not paused. A paused primary can
+-- be replaced without noticing: when it resumes, it has no unanswered pings, so all peers look
+-- reachable. A running node pings one peer every second, and therefore always has recent pongs.
 -- model: failover/pause
 local function has_kept_running(peers, marker, now_us)
-  -- Without a recent check, the node was either idle or paused. After a pause it first reads the
-  -- pongs that have waited in its sockets, and stamps them with the current time. So the newest
-  -- pongs do not count, and the others must outnumber the peers that it has failed to ping.
+  -- If no script has recently confirmed contact with the majority, this node was either idle or
+  -- paused. After a pause, it stamps the pongs that waited in its sockets with the current time. So
+  -- in this case ignore the very newest pongs, and require the remaining recent ones to outnumber
+  -- the peers that this node has failed to ping.
   local is_suspect = now_us - marker.contact > PAUSE_US
   local n_recent, n_neglected, has_replicas = 0, 0, false
   for _, peer in ipairs(peers) do
@@ -151,17 +169,21 @@ local function has_kept_running(peers, marker, now_us)
       n_neglected = n_neglected + 1
     end
   end
-  -- If it is also cut off, the pongs that have waited grow older, but all have the same time. They
-  -- prove nothing, also after a check that has passed because of an earlier pong. A running node
-  -- with few peers can look the same, so it stops only if a replica could have replaced it.
+  -- If this node resumes from a pause and is also cut off, the pongs that waited in its sockets
+  -- soon look like ordinary recent ones, except that they all have the same time. So always require
+  -- a second, earlier pong that is still recent. A healthy node with few peers can fail this test,
+  -- so apply it only if the cluster has a replica that could have replaced this node.
   local is_one_batch = now_us - marker.earlier_pong >= PAUSE_US
   if is_one_batch and has_replicas then return false end
-  -- A large cluster always has many peers whose turn has not come yet.
+  -- In a large cluster, even a running node has many peers that it has not pinged lately, so
+  -- ENOUGH_PONGS recent pongs always suffice.
   return n_recent > n_neglected or n_recent >= ENOUGH_PONGS
 end
 
--- TAKEOVER can replace the only primary while it is paused. But that primary must keep working when
--- its replicas fail, so it needs pongs only after it has failed to ping one that it can reach.
+-- For a cluster with one shard: returns whether the primary may have been paused, in which case
+-- CLUSTER FAILOVER TAKEOVER may have replaced it. Missing pongs are not enough, because the primary
+-- must keep working when its replicas fail. The sign of a pause is that it has not pinged a
+-- connected peer in time.
 local function may_have_paused(peers, now_us)
   for _, peer in ipairs(peers) do
     if peer.is_connected and is_neglected(peer, now_us) then return true end
@@ -169,9 +191,13 @@ local function may_have_paused(peers, now_us)
   return false
 end
 
--- A primary that is cut off would grant locks that its successor never sees. An election needs a
--- majority that has not heard from this primary for cluster-node-timeout. The primary pings each
--- peer within half of that, so it notices first. Call record_pongs first. model: failover/contact
+-- Returns whether this cluster primary reaches a majority of the primaries, and was not paused.
+-- Call record_pongs first.
+--
+-- A primary that is cut off would grant locks that its replacement never sees. An election needs a
+-- majority that has not heard from the primary for cluster-node-timeout. The primary pings each
+-- peer within half of that time, so it notices the partition before it can be replaced.
+-- model: failover/contact
 local function has_contact(peers, marker, now_us)
   local n_primaries, n_silent = 1, 0
   for _, peer in ipairs(peers) do
@@ -185,9 +211,11 @@ end
 
 -- ---- Which copy of a cluster node's marker counts ----
 
--- Resharding brings a node the copies of other nodes, and its own outdated ones. Returns its own
--- newest copy, or else that of the primary before it, or else the newest of any. Then returns
--- whether the copy is its own. model: marker/choose
+-- Chooses which copy of the recovery marker a cluster node believes. Resharding can bring it other
+-- nodes' copies, and outdated ones of its own. Prefers the node's own newest copy, then the newest
+-- of the primary that it has replaced, then the newest of any. Returns the copy, and whether it is
+-- the node's own.
+-- model: marker/choose
 local function choose_copy(copies, replication)
   local replid = parse_primary_replid(replication)
   local ranks = {[string.match(replication, 'master_replid2:(%w+)') or ''] = 1, [replid] = 2}
@@ -199,36 +227,42 @@ local function choose_copy(copies, replication)
   return chosen, chosen.replid == replid
 end
 
--- A flush keeps the replication ID, and shows only by the missing marker. A copy that was on
--- another node at that time, and has come back, would hide it. Without an import since, the copy has
--- stayed, and the flush was of another database. model: marker/flush
+-- Returns whether the locks may have been flushed although the recovery marker exists. A flush
+-- keeps the replication ID, and is normally detected by the missing marker. But resharding can
+-- bring back a copy of the marker that was on another node during the flush. If the node has
+-- imported no keys, the marker has survived here, so the flush was of another database.
+-- model: marker/flush
 local function may_have_missed_flush(marker, commandstats)
   return count_flushes(commandstats) > marker.flushes and count_imports(commandstats) > marker.imports
 end
 
 -- ---- Whether a recovery is needed, and for how long ----
 
--- A server that was a replica has replaced its data with that of another primary.
+-- Returns whether the server has stayed a primary. If it was a replica in between, it has replaced
+-- its data with that of another server, and may have lost locks.
 local function has_kept_role(history)
-  -- Outside a cluster, one change of role is the promotion itself, and the age from the sentinels
-  -- counts only from then. A cluster reports no such age, so there any change counts as a loss.
+  -- Outside a cluster, allow one role change: the server's promotion. The caller credits only the
+  -- time since the sentinels chose this server, so its time as a replica does not count. A cluster
+  -- does not report that time, so any role change there counts as a possible data loss.
   if not history.in_cluster then return history.role_changes <= 1 end
   if history.role_changes > 0 or history.was_promoted then return false end
-  -- A restart resets the statistics, so they do not show a promotion before it. The configuration
-  -- epoch does: a new cluster numbers its primaries from 1, and a promotion takes a higher number.
-  -- Joining and resharding also raise the epoch. Redis 7 counts those commands, which clears the
-  -- node.
+  -- A restart resets the statistics, which hides an earlier promotion. The configuration epoch
+  -- still shows it: a new cluster numbers its primaries from 1, and a promotion takes a higher
+  -- number. Joining and resharding also raise the epoch, so accept a high epoch if the statistics
+  -- (Redis 7 and later) show that the node has received slots.
   return not history.has_raised_epoch or history.got_slots
 end
 
--- A server that has run for hours would stop for a whole period when it gets its first marker.
--- Returns for how many ms it has provably kept its data. That time counts toward the recovery.
+-- Returns for how many ms the server has provably lost no data. That time is deducted from a
+-- recovery period. Without this, a server that has run for hours would refuse locks for a whole
+-- period when pawl first uses it.
 local function intact_ms(history)
   return history and has_kept_role(history) and not history.was_erased and history.uptime_ms or 0
 end
 
--- Redis also changes the replication ID when it creates its backlog, for the first replica or for a
--- backup with redis-cli --rdb. The same process in the same role has then lost nothing.
+-- Returns whether the server still has all its data although its replication ID has changed. Redis
+-- also changes the ID when it creates its backlog, for the first replica or for redis-cli --rdb. If
+-- the same process has kept its role, such a change needs no recovery period.
 local function has_same_data(marker, history)
   return history ~= nil and not history.was_promoted and history.process == marker.process and
          not may_have_missed_flush(marker, history.commandstats)
@@ -245,16 +279,19 @@ local function start_recovery(marker, client, history, now_us)
   local elapsed_ms = math.min(intact_ms(history), client.age_ms)
   local longest_lease_ms = math.min(marker.period, marker.expires - now_us / 1000 + elapsed_ms)
   marker.noticed = now_us
-  -- An unfinished recovery still protects older leases, so a new one never ends it earlier.
+  -- If an earlier recovery is still running, the leases that it waits for may not have ended. Never
+  -- move the start back, because the new recovery could then end before they do.
   marker.start = math.max(now_us - elapsed_ms * 1000, marker.wait > 0 and marker.start or 0)
   if client.in_cluster and elapsed_ms == 0 then marker.start = NOT_STARTED end
   marker.wait = math.max(marker.wait, math.ceil(longest_lease_ms) + client.margin_ms, 1)
   marker.cause = marker.replid and RECOVERY_DATA_LOSS or RECOVERY_NO_MARKER
 end
 
--- After a promotion, a majority that has not heard of it can keep the old primary, or elect another
--- one. That primary then grants locks until it notices that it is cut off. So the recovery starts
--- only once a majority has replied to this node. Returns that start in us, or NOT_STARTED.
+-- Returns when the recovery period of a cluster's new primary starts, in us, or NOT_STARTED.
+--
+-- Until a majority of the primaries has heard of the promotion, they can keep the old primary or
+-- elect a third one, which grants locks until it notices that it is cut off. So the period starts
+-- only after a majority has replied to this node since noticed_us, when the failover was noticed.
 -- model: failover/announce
 local function find_cluster_start(peers, noticed_us, margin_us, now_us)
   -- CLUSTER NODES shows only when this node last heard from the old primary. If this node was
@@ -276,16 +313,17 @@ local function find_cluster_start(peers, noticed_us, margin_us, now_us)
   return math.max(last_contact_us + CONTACT_LOSS_US, noticed_us, now_us - margin_us)
 end
 
--- A lost marker does not say how long the lost leases were. So a recovery lasts at least the period
--- of every client that meets it. Ends it in marker once that time has passed.
+-- Ends a running recovery period (marker.wait = 0) once its time has passed. First extends it to at
+-- least this client's period: if the marker was lost with the data, the clients' settings are the
+-- only evidence of how long the lost leases can be.
 local function advance_recovery(marker, client, now_us)
   if marker.wait == 0 then return end
   marker.wait = math.max(marker.wait, client.period_ms + client.margin_ms)
   if now_us >= marker.start + marker.wait * 1000 then marker.wait = 0 end
 end
 
--- A client with a short period could end the next recovery while another client's lease still runs.
--- So the marker records the longest period in use.
+-- Records in the marker the longest recovery period that any client is using. Without it, a client
+-- with a short period could end the next recovery while another client's longer lease still runs.
 local function record_period(marker, client, now_us)
   if client.period_ms > math.min(marker.period, marker.expires - now_us / 1000) then
     marker.period, marker.expires = client.period_ms, now_us / 1000 + 2 * client.period_ms

@@ -10,7 +10,8 @@ local NO_KEY = -2
 -- Format for tokens and times. tostring keeps only 14 digits, and %d can have only 32 bits.
 local INTEGER = '%.0f'
 
--- Gives the same text as INTEGER in less than half the time, for a number that is not negative.
+-- Formats a non-negative integer in decimal. The result equals that of string.format('%.0f'), but
+-- takes less than half the time.
 local function format_integer(number)
   if number < 1e9 then return string.format('%d', number) end
   local low = number % 1e9
@@ -27,7 +28,8 @@ local function server_time()
   return text + 0, text
 end
 
--- Returns the indexes and the texts of a request of acquire.lua and of all later ones for its lock.
+-- Selects from a batch of acquire.lua the request with index first, and all later requests for the
+-- same lock. Returns two lists: their indexes in the batch, and their encoded holds.
 local function requests_from(first, keys, keys_per_request, args)
   local lock = keys[keys_per_request * (first - 1) + 1]
   local indexes, entries = {first}, {args[first + 1]}
@@ -39,9 +41,10 @@ local function requests_from(first, keys, keys_per_request, args)
   return indexes, entries
 end
 
--- What the functions that grant a lock need to know about the running script. subscriber is that
--- of the calling client, or ''. The script's replies have room for max_notifications handoffs to
--- that client, which are collected in notifications.
+-- Returns the table of keys, times and caller details that the grant and queue functions take.
+-- subscriber identifies the calling client, or is ''. Up to max_notifications grants to that
+-- client's own waiters are collected in context.notifications, and returned in the script's replies
+-- instead of being published.
 local function new_context(keys, subscriber, max_notifications, min_token, now_us, now_text)
   return {lock = keys[1], queue = keys[2], heartbeats = keys[3], counter = keys[5],
           subscriber = subscriber, max_notifications = max_notifications, notifications = {},

@@ -1,25 +1,29 @@
--- The rules of the switchover proof, as pure functions in the manner of recovery_rules.lua.
+-- Decides whether a failover was a switchover: a planned one that lost no write. The new primary
+-- can then skip the rest of its recovery period. These functions run no Redis commands.
 --
 -- Redis accepts a partial resynchronization only from a server that has no write which the new
--- primary lacks. So if the old primary has become a replica in that way, the failover lost no lock,
--- and the old primary grants no more. The recovery is then needless. The old primary is the witness.
+-- primary lacks. So if the old primary has become a replica in that way, no lock was lost, and the
+-- old primary grants no more. It is called the witness, because its INFO output is the proof.
 
--- Expiry times now count on the new primary's clock. If that is ahead, leases end early.
+-- After a failover, locks expire by the new primary's clock, so leases end early if that clock is
+-- ahead of the old primary's. If it is ahead by more than this, the recovery period is not skipped.
 local MAX_CLOCK_LEAD_US = 1000000
 
 local function parse_field(info, name)
   return string.match(info, '\n' .. name .. ':(%w+)')
 end
 
--- CONFIG RESETSTAT erases the evidence of the commands that these rules look for.
+-- Returns whether INFO commandstats covers the whole life of the process. After CONFIG RESETSTAT,
+-- it can no longer prove that there was no forced failover or key migration.
 local function has_all_statistics(commandstats)
   return string.find(commandstats, 'cmdstat_') ~= nil and
          count_calls(commandstats, 'config|resetstat') == 0
 end
 
--- CLUSTER FAILOVER FORCE and TAKEOVER do not ask the old primary, and TAKEOVER asks no majority
--- either. Another replica may have been the primary meanwhile. Only the plain command sends an
--- mfstart message, so each call must have sent one. Redis 6 does not count the calls.
+-- Returns whether every CLUSTER FAILOVER on this node ran without FORCE or TAKEOVER. Those options
+-- bypass the old primary, so another replica may have been the primary in between. Only the plain
+-- command sends an mfstart message, so the numbers of calls and messages must be equal. Returns
+-- false on Redis 6, which does not count the calls.
 local function used_only_plain_failovers(commandstats, cluster)
   local n_calls, n_failed =
     string.match(commandstats, 'cmdstat_cluster|failover:calls=(%d+)[^\n]-failed_calls=(%d+)')
@@ -27,9 +31,10 @@ local function used_only_plain_failovers(commandstats, cluster)
          n_calls - n_failed == tonumber(string.match(cluster, 'mfstart_sent:(%d+)'))
 end
 
--- A node that once ran the plain command can later be elected in place of a third primary that it
--- has never reached. But such an election needs a node that is marked as failed, and the third
--- primary has used up an epoch that no other shard has.
+-- Returns whether no third node can have been elected for this shard between the old primary, which
+-- wrote marker, and this node. This node may never have reached such a primary, and would lack its
+-- locks. Replacing it would leave two traces: a node was marked as failed, and some epoch since
+-- marker.epoch belongs to no current shard.
 local function follows_no_other_election(marker, texts)
   if not string.find(texts.cluster, 'messages_fail_') then return true end
   local own_epoch, is_of_other_shard = parse_field(texts.cluster, 'cluster_my_epoch') + 0, {}
@@ -41,7 +46,8 @@ local function follows_no_other_election(marker, texts)
   return epoch == marker.epoch + 0
 end
 
--- A third primary in between may have granted locks of which neither server knows.
+-- Returns whether this server took over directly from the primary that wrote marker. A third
+-- primary in between could have granted locks that neither of the two knows.
 -- model: switchover/successor
 local function follows_witness_directly(marker, client, texts)
   if texts.cluster then
@@ -51,47 +57,61 @@ local function follows_witness_directly(marker, client, texts)
   return marker.epoch ~= NO_EPOCH and client.epoch - marker.epoch == 1
 end
 
--- Returns the witness for the recovery that is about to start, or '' if there can be none. The
--- marker is still that of the old primary. texts is from read_history.
+-- Returns "<run id> <replication ID>" of the old primary (the witness), if that server may be able
+-- to prove that the failover lost no lock. Returns '' if the whole recovery period is needed. Call
+-- it while marker still has the old primary's values. texts is from read_history.
 local function find_witness(marker, client, texts)
   local run_id = string.match(marker.process, '^%w+')
-  -- The old primary's own recovery protects leases that it never knew. model: switchover/unfinished
+  -- If the old primary was itself still recovering, clients may hold leases that it did not know.
+  -- Having all its data then proves nothing.
+  -- model: switchover/unfinished
   if marker.wait > 0 then return '' end
-  -- A primary that restarts from a file of its time as a replica looks as if it had just been
-  -- promoted, but has lost its own grants. That process has never been a replica.
+  -- A primary that restarts from a file saved while it was a replica looks newly promoted, but has
+  -- lost the locks that it granted since. Unlike a promoted process, it has never received any
+  -- replication data.
   if parse_field(texts.stats, 'total_net_repl_input_bytes') == '0' then return '' end
-  -- Resharding can bring back a copy of the old primary's marker after a flush. The witness would
-  -- then end a recovery that protects the flushed locks. model: marker/witness
+  -- If this node was flushed, resharding may since have brought back a copy of the old primary's
+  -- marker. A proof that the failover lost nothing would then end the recovery, although the flush
+  -- has lost locks.
+  -- model: marker/witness
   if may_have_missed_flush({flushes = 0, imports = 0}, texts.commandstats) then return '' end
-  -- A marker from an earlier replication history does not name the last primary.
+  -- The marker identifies the last primary only if it has this server's previous replication ID.
   if not run_id or marker.replid ~= parse_field(texts.replication, 'master_replid2') then return '' end
   return follows_witness_directly(marker, client, texts) and run_id .. ' ' .. marker.replid or ''
 end
 
--- Replicas do not learn that a slot is migrating. The new primary would take a lock that has moved
--- to another node for a free one. The witness forgets its migrations when it becomes a replica. So
--- if it has moved keys, the preStop hook must have recorded its slots after the last move.
--- cluster.migrations is that record, "<run id> <calls of MIGRATE> <slots as in CLUSTER NODES>", and
--- cluster.nodes is from the new primary. model: migration/proof
+-- Returns whether the old primary, whose INFO output is info, provably had no slot half migrated at
+-- the failover. Replicas do not learn that a slot is migrating, so the new primary would treat a
+-- lock that has already moved to another node as free.
+--
+-- The old primary forgets its migrations when it becomes a replica. So if it has ever run MIGRATE,
+-- the Kubernetes preStop hook must have recorded its slots after the last call. cluster.migrations
+-- is that record: "<run id> <calls of MIGRATE> <slots as in CLUSTER NODES>". cluster.nodes is the
+-- new primary's CLUSTER NODES.
+-- model: migration/proof
 local function has_finished_migrations(info, cluster)
   local n_calls = count_calls(info, 'migrate')
   if n_calls == 0 then return true end
-  -- A migrating slot is listed in brackets, so a record with one never matches.
+  -- Extract this node's slots. CLUSTER NODES shows a migrating slot in brackets, which this pattern
+  -- excludes, so a slot list that was recorded during a migration never equals the result.
   local slots = string.match(cluster.nodes, ' myself,[^\n]- connected ([%d %-]+)\n')
   return slots ~= nil and
          cluster.migrations == parse_field(info, 'run_id') .. ' ' .. n_calls .. ' ' .. slots
 end
 
--- Tests whether info, a server's reply to INFO ALL, is that of the marker's witness, and shows that
--- all its writes were replicated. cluster is false on Sentinel. model: switchover/proof
+-- Returns whether info, a reply to INFO ALL, comes from the old primary (marker.witness) and proves
+-- that all its writes have reached this server. cluster is false on Sentinel.
+-- model: switchover/proof
 local function proves_switchover(info, marker, cluster, now_us)
   local run_id, old_replid = string.match(marker.witness, '(%w+) (%w+)')
-  -- A process that has restarted from a file may lack its last writes, and then resynchronizes
-  -- partially although they are lost.
+  -- The old primary must still be the same process. After a restart from a file it may lack its
+  -- last writes, so a partial resynchronization would succeed although those writes are lost.
   if parse_field(info, 'run_id') ~= run_id then return false end
-  -- Until it has the new primary's replication ID, it may still grant locks.
+  -- Until the old primary has taken over the new primary's replication ID, it may still grant
+  -- locks.
   if parse_field(info, 'master_replid') ~= marker.replid then return false end
-  -- A full resynchronization discards its last writes, and clears the previous replication ID.
+  -- The old primary keeps its former ID as master_replid2 only after a partial resynchronization. A
+  -- full one may have discarded writes that the new primary never received.
   if parse_field(info, 'master_replid2') ~= old_replid then return false end
   if cluster and not (has_all_statistics(info) and has_finished_migrations(info, cluster)) then
     return false
@@ -99,8 +119,9 @@ local function proves_switchover(info, marker, cluster, now_us)
   return now_us - (parse_field(info, 'server_time_usec') or 0) <= MAX_CLOCK_LEAD_US
 end
 
--- A reclaim replaces the stale holders, and relies on the recovery to protect their live holds.
--- Tests whether it would discard nothing: no other holder, no hold, and none of the lease.
+-- Returns whether a reclaim, which replaces the stored holders in stale, discards nothing: no other
+-- holder, no hold id, and no part of a lease. Whatever it discards may still be in use, and is then
+-- protected only by the recovery period, which must therefore not end early.
 -- model: switchover/reclaim
 local function is_lossless_reclaim(stale, own, holds, expires_ms)
   for _, holder in ipairs(stale) do

@@ -2,15 +2,18 @@
 
 -- 2^53 - 1, the largest integer that Lua can increment exactly.
 local MAX_TOKEN = 9007199254740991
--- A minimum that is more than a day ahead of both the clock and the counter is ignored, so that
--- one wrong clock cannot move every counter into the far future.
+-- Clients send a minimum for the next token. It is ignored if it is more than a day (in us) ahead
+-- of both the server's clock and the counter, so that one wrong clock cannot move every counter
+-- into the far future.
 local MAX_TOKEN_LEAD = 86400000000
--- A counter expires at least a day after the clock has passed it. The clock then keeps tokens
--- increasing. The first grant in each hour renews the TTL.
+-- The TTL of a token counter, 25 hours. Tokens are at least the server time in us, so they keep
+-- increasing without the counter once the clock is past its value. The first grant in each hour
+-- renews the TTL, so the clock is at least a day past the counter when it expires.
 local COUNTER_TTL_MS = 90000000
 local HOUR_US = 3600000000
 
--- Returns the server's error, if any.
+-- Stores token in the counter key, which then expires COUNTER_TTL_MS after the clock has reached
+-- the token's value. Returns the server's error, if any.
 local function store_counter(counter, token, now_us)
   local ttl_ms = COUNTER_TTL_MS + math.max(math.ceil((token - now_us) / 1000), 0)
   return redis.pcall('SET', counter, token, 'PX', ttl_ms).err
@@ -35,7 +38,9 @@ local function take_tokens(counter, n_tokens, min_token, now_us, now_text)
   -- model: lease/token
   local previous
   if redis.REDIS_VERSION_NUM then
-    -- Redis 7 needs one command if the token is the time, and the counter is from this hour.
+    -- The fast path for Redis 7: store the current time as the token, and read the old value, in
+    -- one command. That is enough if the old value is lower and from this hour, so that the TTL
+    -- needs no renewal. Otherwise the code below corrects the counter.
     local end_text = n_tokens == 1 and now_text or string.format(INTEGER, now_us + n_tokens - 1)
     previous = redis.pcall('SET', counter, end_text, 'KEEPTTL', 'GET') or '0'
     local last = tonumber(previous) or 0
@@ -48,8 +53,8 @@ local function take_tokens(counter, n_tokens, min_token, now_us, now_text)
 
   if previous.err then return nil, previous.err end
   local token, last, minimum = now_us, tonumber(previous) or 0, min_token + 0
-  -- Above MAX_TOKEN, two holders would get the same token. So a counter or a minimum that leaves no
-  -- room for all tokens is ignored.
+  -- Above MAX_TOKEN, Lua's numbers lose precision, and two holders could get the same token. So
+  -- ignore a counter or a minimum that would push the last new token above it.
   local highest_start = MAX_TOKEN - (n_tokens - 1)
   if last >= token and last < highest_start then token = last + 1 end
   if minimum > token and minimum <= token + MAX_TOKEN_LEAD and minimum <= highest_start then
