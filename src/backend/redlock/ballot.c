@@ -72,7 +72,7 @@ enum state { VOTING, GRANTED, RELEASING, ENDED };
 struct pawli_ballot {
     struct pawli_quorum *quorum;
     const struct pawli_ballot_events *events;
-    struct pawli_hold *hold; /* NULL after the finished event */
+    struct pawli_hold *hold; /* NULL once events->finished has been called */
     enum state state;
     unsigned refs; /* one until ENDED, and one per request or renewal */
     /* The number of reasons to keep `hold`: one for each renewal without a result, and one until
@@ -90,7 +90,7 @@ struct pawli_ballot {
     struct pawli_key *key;
     char *owner;
     char id[PAWLI_ID_LEN + 1];
-    uint64_t token; /* 0 until accepted */
+    uint64_t token; /* the fencing token; 0 until a majority has granted it */
     const char *holder_info;
     int64_t lease_ms;
     int64_t min_hold_ms;

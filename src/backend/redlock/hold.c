@@ -533,7 +533,8 @@ int pawli_redlock_acquire(struct pawli_store *store, struct pawli_hold *base)
     pawli_backoff_init(&hold->poll_backoff, POLL_MIN_MS, POLL_MAX_MS, seed);
     pawli_backoff_init_retry(&hold->error_backoff, options->command_timeout_ms, seed);
     pawli_list_append(&quorum->acquiring, &hold->link);
-    /* A result must not be reported from inside this call, so failures are left to the timer. */
+    /* Start the first attempt now if possible. The backend must not report a result from inside
+     * this call, so in any other case let the timer retry or report the failure. */
     if (quorum->status == 0 && !follows_release(hold) && open_ballot(hold))
         pawli_ballot_acquire(hold->ballot, hold->action, pawli_quorum_next_token(quorum, 1));
     wake_after(hold, hold->ballot != NULL ? PAWLI_NEVER : 0);

@@ -98,9 +98,9 @@ struct pawli_shard_walk {
     uint64_t run_id_hashes[PAWLI_SHARDS_MAX];
 };
 
-/* Moves to the first or the next shard. Returns false after the last one, or if the session has an
- * error. It finds none if scripts cannot read INFO, and can miss a shard that has very few slots.
- */
+/* Moves to the first or the next shard behind a proxy. Returns false after the last one, or if the
+ * session has an error. Finds no shard if scripts cannot read INFO, and can miss one that has very
+ * few slots. */
 bool pawli_session_next_shard(struct pawli_session *session, struct pawli_shard_walk *walk);
 
 /* Sets the session's error from an unexpected reply, unless it already has one. */

@@ -397,7 +397,9 @@ void pawli_redis_notify(struct pawli_redis_store *store,
     uint64_t token = notification->token;
 
     if (hold == NULL)
-        return; /* the waiter has left, and its cancel releases the grant */
+        /* The waiter has given up. Its cancel request releases any grant that this message
+         * announces. */
+        return;
     hold->is_next = token == 0 && hold->queue != NULL && hold->base.mode == PAWL_MODE_EXCLUSIVE;
     /* Token 0 only announces that the waiter is next. A token below the one that the owner already
      * holds comes from an outdated message. In both cases, ask the server with a heartbeat. */

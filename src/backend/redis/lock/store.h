@@ -45,8 +45,8 @@ struct pawli_redis_store {
     /* The batches of renewals that are being collected and have not been sent yet. Unused elements
      * are NULL. */
     struct pawli_renewal_batch *batches[PAWLI_OPEN_BATCHES];
-    /* pawli_redis_wake_waiters(). store.c calls it through this pointer, because acquire.c calls
-     * store.c, and files must not form a cycle. */
+    /* Always points to pawli_redis_wake_waiters() in acquire.c. A direct call from store.c would
+     * make the two files depend on each other, which the lint forbids. */
     void (*wake_waiters)(struct pawli_redis_store *store, const struct pawli_request *req);
     /* The estimated time between two grants of a lock, by which a client without Pub/Sub times its
      * polls. The index is derived from the hash slot, so several locks can share an estimate. */
@@ -68,13 +68,13 @@ struct pawli_redis_hold {
     struct pawli_request req;
     uint64_t token;
 
-    /* Renew and reclaim. */
+    /* ---- Used while the lock is held ---- */
     int stored_count; /* the re-entry count last sent to the server; 0: unknown */
     bool ended;       /* released or lost */
     int64_t granted_ns;
     int64_t lifetime_ms; /* counted from granted_ns; 0: unlimited */
 
-    /* Acquire. */
+    /* ---- Used by the acquire ---- */
     struct pawli_wait fsm;
     char *detail;            /* the error message of the last failed request */
     const char *busy_detail; /* explains the last busy reply, or is NULL */
@@ -93,7 +93,7 @@ struct pawli_redis_hold {
      * handoff can give it the full lease without a confirmation. */
     bool is_next;
 
-    /* Release. */
+    /* ---- Used by the release ---- */
     /* The lock probably has a two-field record and no waiters, so the release tries HDEL before the
      * script. */
     bool plain;

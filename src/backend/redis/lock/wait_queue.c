@@ -274,7 +274,7 @@ static void send_heartbeat(struct pawli_wait_queue *queue)
         n++;
     if (node->subscriber_name != NULL)
         queue->items = malloc(n * sizeof *queue->items);
-    else /* the key has moved to a node without a subscriber: start one */
+    else /* the lock has moved to another node: open a Pub/Sub connection to it */
         (void)pawli_node_subscriber(node);
     if (queue->items == NULL) {
         queue->last_error = node->subscriber_name != NULL ? PAWL_ENOMEM : PAWL_ECONNECT;

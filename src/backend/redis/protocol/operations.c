@@ -212,7 +212,8 @@ static void begin_with_lock_keys(struct call *call, size_t n_args)
     put_marker_key(call);
 }
 
-/* The settings of the recovery period. See lua/lib/recovery.lua. */
+/* Formats the script argument with the recovery period's settings. lua/lib/recovery.lua lists
+ * them. */
 static void format_settings(const struct call *call, char *text, size_t size)
 {
     const struct pawli_tenure *tenure = call->times->tenure;
@@ -307,7 +308,9 @@ static void put_vote(struct call *call, const char *settings)
     const struct pawli_request *req = call->req;
     const struct pawli_key *key = req->key;
     struct pawli_command *cmd = &call->cmd;
-    char contended[2 * PAWL_NAME_MAX]; /* the queue's key with "w" instead of "q" */
+    /* The key that marks a Redlock as contended. Its name is that of the queue, with "w" instead of
+     * "q". */
+    char contended[2 * PAWL_NAME_MAX];
 
     memcpy(contended, key->queue, key->queue_len);
     contended[key->prefix_len + strlen(PAWLI_RESERVED)] = 'w';

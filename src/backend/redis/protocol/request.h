@@ -17,26 +17,43 @@
 #include "backend/redis/protocol/keys.h"
 #include "util/random.h"
 
-/* The operations that a request can perform. In each comment, the left of "->" names the members of
- * pawli_request to fill in. The right lists the possible reply codes, with the members of
- * pawli_reply that they set in parentheses. Any request can also fail with an error. */
+/* The operations that a request can perform. Each comment names the members of pawli_request to
+ * fill in, and the possible reply codes, with the members of pawli_reply that they set in
+ * parentheses. Any request can also fail with an error. */
 enum pawli_op {
-    /* hold, acquire -> 0 (token, count, ttl_ms, hard_deadline_ms), PAWL_EBUSY or PAWLI_QUEUED
-     * (ttl_ms, ticket, is_first), PAWL_ENOTHELD if the id has a tombstone */
+    /* Takes `hold` and `acquire`. Replies 0 if granted (token, count, ttl_ms, hard_deadline_ms),
+     * PAWL_EBUSY or PAWLI_QUEUED (ttl_ms, ticket, is_first), or PAWL_ENOTHELD if the hold id was
+     * canceled. */
     PAWLI_OP_ACQUIRE,
-    PAWLI_OP_RENEW,     /* renew -> 0 */
-    PAWLI_OP_HEARTBEAT, /* heartbeat -> 0 (ttl_ms, is_first) */
-    PAWLI_OP_RELEASE,   /* hold, release -> 0, PAWL_STILL_HELD or PAWL_ENOTHELD (count) */
-    PAWLI_OP_EXTEND,    /* as RENEW, with a lower priority */
-    PAWLI_OP_INSPECT,   /* -> 0 (info), PAWL_ENOTLOCKED */
-    PAWLI_OP_FORCE,     /* force -> 0, PAWL_ENOTLOCKED, PAWL_ENOTHELD */
-    PAWLI_OP_RECLAIM,   /* hold, reclaim -> 0 (ttl_ms), PAWL_ENOTHELD, PAWL_ELOST_REVOKED */
-    PAWLI_OP_INIT,      /* init -> 0 */
-    /* hold, vote -> 0 as ACQUIRE, PAWL_EBUSY or PAWLI_STALE_TOKEN (token), PAWL_ENOTHELD,
-     * PAWL_ELOST_REVOKED */
+    /* Renews the batch of leases in `renew`. Replies 0, and stores each lock's result in its
+     * item. */
+    PAWLI_OP_RENEW,
+    /* Keeps the waiters in `heartbeat` alive, and stores each one's state in its item. Replies 0
+     * (ttl_ms, is_first). */
+    PAWLI_OP_HEARTBEAT,
+    /* Takes `hold` and `release`. Replies 0, PAWL_STILL_HELD or PAWL_ENOTHELD, each with the
+     * owner's remaining holds (count). */
+    PAWLI_OP_RELEASE,
+    /* A renewal that the application has requested. Works like RENEW, but with a lower priority. */
+    PAWLI_OP_EXTEND,
+    /* Reads the holders and waiters of a lock. Replies 0 (info) or PAWL_ENOTLOCKED. */
+    PAWLI_OP_INSPECT,
+    /* Force-releases a lock. Takes `force`. Replies 0, PAWL_ENOTLOCKED, or PAWL_ENOTHELD if no
+     * holder has the token. */
+    PAWLI_OP_FORCE,
+    /* Restores a lock on a server that may have lost it. Takes `hold` and `reclaim`. Replies 0
+     * (ttl_ms), PAWL_ENOTHELD or PAWL_ELOST_REVOKED. */
+    PAWLI_OP_RECLAIM,
+    /* Ends the recovery period of a new server, and raises a token counter. Takes `init`. Replies
+     * 0. */
+    PAWLI_OP_INIT,
+    /* One node's part of a Redlock. Takes `hold` and `vote`. Replies 0 (as for ACQUIRE), PAWL_EBUSY
+     * or PAWLI_STALE_TOKEN (token), PAWL_ENOTHELD or PAWL_ELOST_REVOKED. */
     PAWLI_OP_VOTE,
-    PAWLI_OP_REFRESH, /* refresh -> 0; the key is the recovery marker */
-    PAWLI_OP_COMMAND  /* command -> 0 (raw) */
+    /* Updates the recovery marker, which is the request's key. Takes `refresh`. Replies 0. */
+    PAWLI_OP_REFRESH,
+    /* Sends the ordinary Redis command in `command`. Replies 0 with the server's reply (raw). */
+    PAWLI_OP_COMMAND
 };
 #define PAWLI_OPS (PAWLI_OP_COMMAND + 1)
 
@@ -52,10 +69,10 @@ struct pawli_waiter_args {
 /* The hold that a request creates, prolongs or releases. */
 struct pawli_hold_args {
     const char *owner;
-    const char *id;          /* 32 hex digits; a secret */
-    const char *holder_info; /* see pawli_holder_info() */
+    const char *id;          /* 32 hex digits; secret, because it allows the release */
+    const char *holder_info; /* the host and process, shown to operators */
     enum pawl_mode mode;
-    int limit; /* of a semaphore; otherwise 0 */
+    int limit; /* a semaphore's number of permits; otherwise 0 */
     int64_t lease_ms;
     int64_t max_lifetime_ms; /* counted from the grant; 0: unlimited */
     uint64_t token;
@@ -70,9 +87,9 @@ struct pawli_hold_args {
 struct pawli_release_args {
     int64_t min_hold_ms; /* keep the lock this long after the grant */
     bool tombstone;      /* reject an acquire with this hold id that is still in flight */
-    /* With `plain`, the node first sends HDEL and EXISTS. If these do not finish the release, it
-     * clears `plain` and sends the script. It sets `removed` if HDEL has released the hold: the
-     * script then only serves the queue. */
+    /* If `plain` is set, the node first tries to release without a script, by HDEL and EXISTS. If
+     * that is not enough, it clears `plain` and sends the script. It sets `removed` if HDEL has
+     * already released the hold, so that the script only has to hand the lock to a waiter. */
     bool plain;
     bool removed;
 };
@@ -187,10 +204,12 @@ struct pawli_reply {
 /* The state of a request that a cluster has redirected, or that is retried during a slot
  * migration. */
 struct pawli_routing {
-    bool asking;        /* send ASKING first */
-    bool lock_key_only; /* RELEASE: leave the wait queue alone */
+    bool asking; /* send ASKING first */
+    /* RELEASE in a migrating slot: pass only the lock's key, because the wait queue may be on
+     * another node. */
+    bool lock_key_only;
     unsigned hops;
-    int64_t retry_until_ns; /* 0 before the first retry */
+    int64_t retry_until_ns; /* when to stop retrying; 0 before the first retry */
 };
 
 #define PAWLI_SUCCESSORS_MAX 8
@@ -231,7 +250,7 @@ struct pawli_request {
             size_t n;
         } heartbeat;
         struct {
-            uint64_t token; /* 0: any */
+            uint64_t token; /* the holder to release; 0: all holders */
             unsigned flags; /* PAWL_FORCE_* */
         } force;
         struct {

@@ -24,7 +24,8 @@ end
 local reply
 for attempt = 0, other_slots_to_try do
   local key = prefix .. 'pawl:w:{' .. (attempt == 0 and slot_tag or attempt) .. '}'
-  -- DEL comes first because a script that has started to write may continue at maxmemory.
+  -- At maxmemory, Redis accepts SET only after the script has made another write, so start with
+  -- DEL. If this node refuses the key's slot, the loop tries another one.
   reply = redis.pcall('DEL', key)
   if type(reply) == 'number' then
     redis.call('SET', key, '')

@@ -53,8 +53,9 @@ local own, stale = nil, {}
 for _, other in ipairs(can_share and {find_holder(record, hold.owner)} or list_holders(record)) do
   local is_own = other.owner == hold.owner and other.token == token
   if is_own and other.revoked then return {PAWL_ELOST_REVOKED, now_us} end
-  -- A writer that downgrades keeps its shared holds, and newer readers can join it. If it was
-  -- reclaimed while it still listed its exclusive hold, a newer reader must not remove it as stale.
+  -- A writer that releases its exclusive hold keeps its shared ones, and readers with newer tokens
+  -- can join it. If its reclaim still listed the exclusive hold, it now conflicts with those
+  -- readers. It is alive, however, so a reader's reclaim must not remove it as outdated.
   local is_protected = mode == SHARED_MODE and record.mode == EXCLUSIVE_MODE and is_reclaimed(other)
   local is_newer = other.token - token >= 0
   if not is_own and (is_protected or is_newer) then return {PAWL_ENOTHELD, now_us} end

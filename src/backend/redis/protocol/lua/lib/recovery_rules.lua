@@ -303,8 +303,9 @@ local function find_cluster_start(peers, noticed_us, margin_us, now_us)
     if peer.has_slots then
       n_primaries, n_informed = n_primaries + 1, n_informed + (is_informed and 1 or 0)
     elseif peer.is_primary and not is_informed then
-      -- A silent primary without slots may be this shard's old primary. It counts the shard toward
-      -- its own majority, so this node must not count the shard too.
+      -- A primary without slots that has not replied may be this shard's old primary, still running
+      -- behind a partition. It counts itself toward its majority. If this node did the same, the
+      -- shard would vote twice, and both could see a majority.
       last_contact_us = math.max(last_contact_us, peer.has_failed and peer.pong_us or now_us)
       own_vote = 0
     end
