@@ -82,11 +82,11 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
     {
         InterpolatedStringExpressionSyntax => true,
         BaseObjectCreationExpressionSyntax creation =>
-            creation.Initializer?.Expressions.OfType<AssignmentExpressionSyntax>().Any(TurnsReentryOff) != true,
+            creation.Initializer?.Expressions.OfType<AssignmentExpressionSyntax>().Any(DisablesReentry) != true,
         _ => expression.IsKind(SyntaxKind.StringLiteralExpression),
     };
 
-    private static bool TurnsReentryOff(AssignmentExpressionSyntax option) => option.Left.ToString() switch
+    private static bool DisablesReentry(AssignmentExpressionSyntax option) => option.Left.ToString() switch
     {
         "Reentrant" => !option.Right.IsKind(SyntaxKind.TrueLiteralExpression),
         "Limit" => true,

@@ -24,5 +24,5 @@ public static class LockHttpContextExtensions
     }
 
     private static ILockHandle? Find(HttpContext context, string? name) =>
-        context.Features.Get<RequestUnitOfWork>()?.FindHandle(name) ?? context.Features.Get<ILockHandle>();
+        context.Features.Get<RequestLockSet>()?.FindHandle(name) ?? context.Features.Get<ILockHandle>();
 }

@@ -78,7 +78,7 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
         if (isInHook)
             return WriteDetailsAsync(httpContext);
         var (response, services) = (httpContext.Response, httpContext.RequestServices);
-        var locks = httpContext.Features.Get<RequestUnitOfWork>();
+        var locks = httpContext.Features.Get<RequestLockSet>();
         locks?.TakeLoss(error); // this reply reports it
         locks?.Refusal = null; // a status code page can run the pipeline again
         if (response.HasStarted)

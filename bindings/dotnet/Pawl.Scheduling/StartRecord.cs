@@ -9,12 +9,12 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
 {
     // A decorator can rename a lock or choose its store. Then only the result of an acquire shows where the record is.
     private volatile Location? location = locks is LockProvider store ? new(store, request.ToString()) : null;
-    private volatile string? ownOwner;
+    private volatile string? writtenOwner;
 
     public enum Author { Nobody, ThisInstance, AnotherInstance }
 
     /// <summary>True once this instance has begun to write the record. The other instances may have given up since.</summary>
-    public bool MayBeOwn => ownOwner is not null;
+    public bool MayBeOwn => writtenOwner is not null;
 
     /// <exception cref="LockBusyException">Another instance has the reservation, or the record exists.</exception>
     public async Task<ILockHandle> ReserveAsync(TimeSpan timeout, CancellationToken cancellationToken)
@@ -30,7 +30,7 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
         }
     }
 
-    /// <summary>Turns the reservation into the record: it re-enters with the minimum hold, and releases both handles.</summary>
+    /// <summary>Converts the reservation into the record: it re-enters with the minimum hold, and releases both handles.</summary>
     /// <returns>Whether the store has confirmed that. If not, the lock may end with its lease, and leave no record.</returns>
     public async Task<bool> WriteAsync(ILockHandle reservation, CancellationToken cancellationToken)
     {
@@ -38,7 +38,7 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
             ?? throw new LockBusyException($"lock '{request}' was lost, or a decorator of ILockProvider does not pass on LockRequest.Owner");
         LockHandle?[] handles = [LockHandle.Of(reentry), LockHandle.Of(reservation)]; // null for a mock
         if (handles[0] is { } granted)
-            (location, ownOwner) = (new(granted.Provider, granted.Name), granted.Owner.ToString());
+            (location, writtenOwner) = (new(granted.Provider, granted.Name), granted.Owner.ToString());
         await Task.WhenAll(reentry.DisposeAsync().AsTask(), reservation.DisposeAsync().AsTask());
         return handles.All(handle => handle?.IsReleaseConfirmed != false);
     }
@@ -51,7 +51,7 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
             var info = location is { } known ? await known.Store.InspectAsync(known.Name, cancellationToken) : null;
             if (info is not { Holders: [{ State: LockHolderState.MinHold } holder] })
                 return Author.Nobody;
-            return holder.Owner == ownOwner ? Author.ThisInstance : Author.AnotherInstance;
+            return holder.Owner == writtenOwner ? Author.ThisInstance : Author.AnotherInstance;
         }
         catch (PawlException) // acquiring the same lock meets this error too, and reports it
         {

@@ -8,7 +8,7 @@ namespace Pawl;
 /// <summary>A connection to a lock store. Thread-safe: create one per store, usually with <c>AddPawl</c>.</summary>
 public sealed partial class LockProvider : ILockProvider, IDisposable
 {
-    private const string LastTurnProperty = "Pawl.LastTurn"; // of an Activity
+    private const string LastFrameProperty = "Pawl.LastFrame"; // of an Activity
     internal static readonly TimeSpan DefaultWaitTimeout = TimeSpan.FromSeconds(5);
 
     private int disposed, reportedReentry, reportedEarlyRelease;
@@ -111,22 +111,22 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         var joinsFlow = request is { Reentrant: true, Limit: null };
         var mayReenter = joinsFlow && request.Owner is null && timeout != TimeSpan.Zero;
         timeout ??= request.DefaultTimeout; // a nested call is not a repeat, so this zero does re-enter
-        var entry = new Entry(Parent: null, request.Owner, timeout);
+        var plan = new AcquirePlan(Parent: null, request.Owner, timeout);
         var granted = false;
         var result = new Result(Native.EBUSY);
         try
         {
             cancellationToken.ThrowIfCancellationRequested();
             if (mayReenter)
-                entry = await WaitForTurnAsync(request, timeout, blocking, cancellationToken).ConfigureAwait(false);
-            if (!entry.TimedOut)
+                plan = await WaitToReenterAsync(request, timeout, blocking, cancellationToken).ConfigureAwait(false);
+            if (!plan.TimedOut)
             {
-                var call = handle.Start(entry.Owner, entry.Timeout);
+                var call = handle.Start(plan.Owner, plan.Timeout);
                 using var _ = cancellationToken.UnsafeRegister(static handle => ((LockHandle)handle!).Cancel(), handle);
                 if (blocking)
                     call.Wait(CancellationToken.None);
                 result = await call.ConfigureAwait(false);
-                granted = handle.Accept(result, entry.Parent?.Handle, cancellationToken);
+                granted = handle.Accept(result, plan.Parent?.Handle, cancellationToken);
             }
         }
         catch (Exception error)
@@ -139,21 +139,21 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         finally
         {
             if (!granted)
-                entry.Parent?.Gate.Release();
+                plan.Parent?.ReentrySemaphore.Release();
         }
 
         Telemetry.EndWait(wait, granted ? "acquired" : "busy");
         if (!granted && throwIfBusy)
         {
-            var busy = CreateBusyException(request, entry, result.Detail, caller);
+            var busy = CreateBusyException(request, plan, result.Detail, caller);
             busy.Provider = this;
             throw busy;
         }
         if (!granted)
             return null;
-        handle.BeginHold(joinsFlow, entry.Parent);
-        if (entry.Parent is null)
-            caller?.SetCustomProperty(LastTurnProperty, handle.Turn);
+        handle.BeginHold(joinsFlow, plan.Parent);
+        if (plan.Parent is null)
+            caller?.SetCustomProperty(LastFrameProperty, handle.Frame);
         return handle;
     }
 
@@ -162,17 +162,18 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     /// <param name="Owner">Null for a new owner.</param>
     /// <param name="Timeout">The time that is left.</param>
     /// <param name="TimedOut">True if another re-entry kept the gate for the whole timeout.</param>
-    private readonly record struct Entry(Turn? Parent, LockOwner? Owner, TimeSpan? Timeout, bool TimedOut = false);
+    private readonly record struct AcquirePlan(
+        ReentryFrame? Parent, LockOwner? Owner, TimeSpan? Timeout, bool TimedOut = false);
 
     /// <summary>If the caller is nested in a holder of the lock, waits for its turn to re-enter.</summary>
-    private async ValueTask<Entry> WaitForTurnAsync(
+    private async ValueTask<AcquirePlan> WaitToReenterAsync(
         LockRequest request, TimeSpan? timeout, bool blocking, CancellationToken cancellationToken)
     {
-        while (Turn.Find(this, request) is { } turn)
+        while (ReentryFrame.Find(this, request) is { } frame)
         {
-            turn.RefuseUpgrade(request);
-            if (request.NameArray.Length > 1 && turn.Handle?.OwnerUnlessDisposed is { } lender
-                && Turn.OfFlow().Any(other => other.Excludes(this, request, lender)))
+            frame.RefuseUpgrade(request);
+            if (request.NameArray.Length > 1 && frame.Handle?.OwnerUnlessDisposed is { } outerOwner
+                && ReentryFrame.OfFlow().Any(other => other.Excludes(this, request, outerOwner)))
             {
                 throw new LockUsageException($"Lock '{request}' would wait for itself: the caller holds its names with "
                     + "different owners. Acquire them together from the start, or give all of them the same Owner.")
@@ -182,17 +183,17 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             }
             var (limit, start) = (timeout ?? WaitTimeout, Stopwatch.GetTimestamp());
             var admitted = blocking
-                ? turn.Gate.Wait(limit, cancellationToken)
-                : await turn.Gate.WaitAsync(limit, cancellationToken).ConfigureAwait(false);
+                ? frame.ReentrySemaphore.Wait(limit, cancellationToken)
+                : await frame.ReentrySemaphore.WaitAsync(limit, cancellationToken).ConfigureAwait(false);
             if (!admitted)
                 return new() { TimedOut = true };
             if (limit != Timeout.InfiniteTimeSpan)
                 timeout = TimeSpan.FromTicks(Math.Max(0, (limit - Stopwatch.GetElapsedTime(start)).Ticks));
 
-            var holder = turn.Handle;
-            if (turn.IsOpenToCaller && holder is { IsLost: false, OwnerUnlessDisposed: { } owner })
-                return new(turn, owner, timeout);
-            turn.Gate.Release();
+            var holder = frame.Handle;
+            if (frame.CallerMayReenter && holder is { IsLost: false, OwnerUnlessDisposed: { } owner })
+                return new(frame, owner, timeout);
+            frame.ReentrySemaphore.Release();
             // A new grant would let the caller continue with what it read under the lost one.
             if (holder is { IsLost: true })
                 throw holder.CreateLostException(null);
@@ -200,12 +201,14 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         return new(Parent: null, Owner: null, timeout);
     }
 
-    private LockBusyException CreateBusyException(LockRequest request, Entry entry, string detail, Activity? caller)
+    private LockBusyException CreateBusyException(
+        LockRequest request, AcquirePlan plan, string detail, Activity? caller)
     {
-        if (!entry.TimedOut && Turn.OfCaller().Any(turn => turn.Excludes(this, request, entry.Owner)))
+        if (!plan.TimedOut && ReentryFrame.OfCaller().Any(frame => frame.Excludes(this, request, plan.Owner)))
             return LockBusyException.BehindCaller(request);
         // A trace id would not identify the caller: all consumers of one request's messages share it.
-        if (entry.TimedOut || (caller?.GetCustomProperty(LastTurnProperty) as Turn)?.Excludes(this, request, entry.Owner) == true)
+        var lastFrame = caller?.GetCustomProperty(LastFrameProperty) as ReentryFrame;
+        if (plan.TimedOut || lastFrame?.Excludes(this, request, plan.Owner) == true)
             return LockBusyException.BehindParallelTask(request);
         var hasDetail = detail != "" && detail != Native.Text(Native.pawl_strerror(Native.EBUSY));
         return LockBusyException.For(request, hasDetail ? detail : null);

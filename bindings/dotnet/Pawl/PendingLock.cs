@@ -56,7 +56,7 @@ public readonly struct PendingLock<THandle> where THandle : class?, ILockHandle?
         public THandle GetResult()
         {
             var handle = inner.GetResult();
-            LockHandle.Of(handle)?.Turn?.JoinFlow();
+            LockHandle.Of(handle)?.Frame?.JoinFlow();
             return handle;
         }
     }

@@ -205,7 +205,7 @@ class BlockManager(native.Unpicklable, Generic[_Handle]):
     def _block_without_enter(self) -> Block:
         raise UsageError("__exit__ was called without __enter__")
 
-    def _claim_block(self) -> Block:
+    def _take_block(self) -> Block:
         last: Block | None = getattr(_last_lookup, "block", None)
         _last_lookup.block = None
         if last and (last.manager is self or _was_looked_up_by(last, sys._getframe(2))):
@@ -220,24 +220,24 @@ class BlockManager(native.Unpicklable, Generic[_Handle]):
             )
         return block
 
-    def _give_up(self, block: Block) -> None:
+    def _abandon_block(self, block: Block) -> None:
         block.abandon()
         if vars(self).get("_direct_block") is block:
             del vars(self)["_direct_block"]
 
     def __enter__(self) -> _Handle:
-        block = self._claim_block()
+        block = self._take_block()
         try:
             handle = self._acquire_for(block)
             refuse_in_sync_dependency(sys._getframe(1))
             block.begin()
             return handle
         except BaseException:
-            self._give_up(block)
+            self._abandon_block(block)
             raise
 
     def __aenter__(self) -> Coroutine[Any, Any, _Handle]:
-        return self._enter_async(self._claim_block())
+        return self._enter_async(self._take_block())
 
     async def _enter_async(self, block: Block) -> _Handle:
         try:
@@ -247,7 +247,7 @@ class BlockManager(native.Unpicklable, Generic[_Handle]):
                 block.cancel_on_loss()
             return handle
         except BaseException:
-            self._give_up(block)
+            self._abandon_block(block)
             raise
 
     if TYPE_CHECKING:

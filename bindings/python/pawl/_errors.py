@@ -80,7 +80,7 @@ def describe(names: tuple[str, ...]) -> str:
     return "lock " + ", ".join(map(repr, names))
 
 
-def _fill(
+def _set_details(
     error: Error, result: int, names: tuple[str, ...], detail: str = "", message: str = ""
 ) -> None:
     message = message or native.strerror(result).decode()
@@ -100,7 +100,7 @@ def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0) -> LockLost:
             f"held for longer than its maximum hold time of {max_hold_ms / 1000:.10g} s; "
             f"{MAX_HOLD_ADVICE}"
         )
-    _fill(error, result, names, message=message)
+    _set_details(error, result, names, message=message)
     return error
 
 
@@ -120,7 +120,7 @@ def error_for(result: int, names: tuple[str, ...] = ()) -> Error:
         error = AccessDenied()
     else:
         error = StoreError()
-    _fill(error, result, names, detail)
+    _set_details(error, result, names, detail)
     return error
 
 

@@ -14,7 +14,7 @@ _Result = TypeVar("_Result")
 _POLL_S = 0.002
 
 
-def _library() -> tuple[set[str], Callable[[str, str], Any]]:
+def _find_patches() -> tuple[set[str], Callable[[str, str], Any]]:
     """The relevant modules that are patched, and the function behind original()."""
     modules = ("thread", "time", "select", "socket")
     if monkey := sys.modules.get("gevent.monkey"):
@@ -33,13 +33,13 @@ def _library() -> tuple[set[str], Callable[[str, str], Any]]:
 
 def original(module: str, name: str) -> Any:
     """A function of the standard library, as it was before the patch."""
-    _, get_original = _library()
+    _, get_original = _find_patches()
     return get_original(module, name)
 
 
 def is_active() -> bool:
     """Whether threads are greenlets. Raises UsageError if a wait could not yield."""
-    patched, _ = _library()
+    patched, _ = _find_patches()
     if patched and (missing := {"thread", "time", "select"} - patched):
         raise UsageError(
             "under gevent and eventlet, pawl needs these modules to be monkey-patched "

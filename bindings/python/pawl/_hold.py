@@ -95,13 +95,13 @@ class Hold:
             return
         try:
             if result := native.lock_check(self._pointer):
-                self._note_result(result)
+                self._record_if_loss(result)
             if self._connection.is_green:
                 waiter = ThreadWaiter(self._connection)
                 self._send_release(waiter.wake)
                 waiter.wait()
             elif result := native.lock_release(self._pointer):
-                self._note_result(result)
+                self._record_if_loss(result)
             self._released = self._release_sent = True
         finally:
             self._abandon()
@@ -199,9 +199,8 @@ class Hold:
             return True
         connection.store_responds = result == native.EBUSY
         left_ms = wait_ms - int((time.monotonic() - self._started_at) * 1000)
-        if native.result_class(result) == native.CLASS_USAGE or (
-            wait_ms != native.FOREVER and left_ms <= 0
-        ):
+        has_timed_out = wait_ms != native.FOREVER and left_ms <= 0
+        if native.result_class(result) == native.CLASS_USAGE or has_timed_out:
             raise error_for(result, self.names)
         connection.repeated_tries["busy" if result == native.EBUSY else "failed"] += 1
         options.wait_ms = wait_ms if wait_ms == native.FOREVER else left_ms
@@ -263,7 +262,7 @@ class Hold:
 
     def _send_release(self, wake: Callable[[], None]) -> None:
         def complete(result: int, _: int | None) -> None:
-            self._note_result(result)
+            self._record_if_loss(result)
             wake()
 
         self._connection.start_release(self._pointer, complete)
@@ -274,7 +273,7 @@ class Hold:
         if self._released:
             return None
         try:
-            self._note_result(native.lock_check(self._pointer))
+            self._record_if_loss(native.lock_check(self._pointer))
             waiter = TaskWaiter()
             self._send_release(waiter.wake)
             return waiter.future
@@ -333,7 +332,7 @@ class Hold:
         if self._losses:
             watcher()
 
-    def _note_result(self, result: int) -> None:
+    def _record_if_loss(self, result: int) -> None:
         if result in LOSS_REASONS and result != native.ENOTHELD:
             self._losses.append(self._loss(result))
 

@@ -174,7 +174,7 @@ class Lock(BlockManager[Handle]):
             transaction.holds.append(handle)
             transaction.at_end.callback(block.end)
             # A loop that repeats a name must not make each later acquire check more blocks.
-            if not _is_lent_by_transaction(handle):
+            if not _is_covered_by_transaction(handle):
                 block.enclose_caller()
             return handle
         except BaseException:
@@ -197,10 +197,10 @@ class Lock(BlockManager[Handle]):
         blocks = _blocks_with_names(handle) if innermost.get() else []
         enclosing = [outer.hold for outer in blocks]
         request = _request.current.get()
-        kept = request.lend(handle, enclosing) if request else []
+        kept = request.reserve_reentry(handle, enclosing) if request else []
         if enclosing or kept:
-            lenders = [outer.hold for outer in blocks if outer.task == current_task()] + kept
-            owner = explicit or _borrowed_owner(lenders, handle, block is not None) or owner
+            outer_holds = [outer.hold for outer in blocks if outer.task == current_task()] + kept
+            owner = explicit or _owner_to_reenter(outer_holds, handle, block is not None) or owner
             handle._reentered = [held for held in enclosing + kept if held.owner == owner]
             for held in handle._reentered:
                 held._check_reentry(handle)
@@ -217,7 +217,7 @@ def _blocks_with_names(handle: Handle) -> list[Block]:
     return [block for block in enclosing_blocks() if block.hold._shares_a_name_with(handle)]
 
 
-def _is_lent_by_transaction(handle: Handle) -> bool:
+def _is_covered_by_transaction(handle: Handle) -> bool:
     return any(
         isinstance(block, TransactionBlock)
         and block.hold in handle._reentered
@@ -226,12 +226,12 @@ def _is_lent_by_transaction(handle: Handle) -> bool:
     )
 
 
-def _borrowed_owner(lenders: list[Hold], handle: Handle, is_block: bool) -> Owner | None:
+def _owner_to_reenter(outer_holds: list[Hold], handle: Handle, is_block: bool) -> Owner | None:
     """A block lends its owner only for its own names."""
     owners = {
-        name: lender.owner
-        for lender in reversed(lenders)
-        for name in lender.names
+        name: outer.owner
+        for outer in reversed(outer_holds)
+        for name in outer.names
         if name in handle.names
     }
     # A handle can outlive the blocks, so it must not take their owner to another name.

@@ -70,7 +70,7 @@ class RequestScope:
                 self._kept[hold] = None
             return self._is_open
 
-    def lend(self, hold: Hold, enclosing: Sequence[Hold]) -> list[Hold]:
+    def reserve_reentry(self, hold: Hold, enclosing: Sequence[Hold]) -> list[Hold]:
         """Return the kept holds that an acquire may re-enter. Each admits one at a time.
 
         Background work must wait, because it would read before the request's commit. A task that
@@ -79,15 +79,15 @@ class RequestScope:
         if any(transaction.is_open_on_another_thread for transaction in self.transactions):
             return []
         with self._mutex:
-            lenders = [
+            available = [
                 kept
-                for kept, borrower in self._kept.items()
+                for kept, reentry in self._kept.items()
                 if kept not in enclosing
                 and kept._shares_a_name_with(hold)
-                and (borrower is None or borrower._released)
+                and (reentry is None or reentry._released)
             ]
-            self._kept.update(dict.fromkeys(lenders, hold))
-        return lenders
+            self._kept.update(dict.fromkeys(available, hold))
+        return available
 
     def keeps_a_name_of(self, hold: Hold) -> bool:
         with self._mutex:

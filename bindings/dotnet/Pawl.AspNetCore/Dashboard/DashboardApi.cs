@@ -118,8 +118,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
     private static JsonObject LockJson(LockInfo info) => new()
     {
         ["name"] = info.Name,
-        ["state"] = Word(WorstHolder(info).State),
-        ["mode"] = Word(info.Mode),
+        ["state"] = ToKebabCase(WorstHolder(info).State),
+        ["mode"] = ToKebabCase(info.Mode),
         ["limit"] = info.Limit ?? 0,
         ["n_holders"] = info.HolderCount,
         ["n_waiters"] = info.WaiterCount,
@@ -132,7 +132,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
         ["owner"] = holder.Owner,
         ["host"] = holder.Host,
         ["pid"] = holder.ProcessId,
-        ["state"] = Word(holder.State),
+        ["state"] = ToKebabCase(holder.State),
         ["count"] = holder.HoldCount,
         ["token"] = holder.FencingToken,
         ["held_ms"] = Ms(holder.HeldFor),
@@ -148,7 +148,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
         ["owner"] = waiter.Owner,
         ["host"] = waiter.Host,
         ["pid"] = waiter.ProcessId,
-        ["mode"] = Word(waiter.Mode),
+        ["mode"] = ToKebabCase(waiter.Mode),
         ["waiting_ms"] = Ms(waiter.WaitingFor),
     };
 
@@ -169,5 +169,5 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
 
     private static long Ms(TimeSpan? duration) => (long)(duration?.TotalMilliseconds ?? -1);
 
-    private static string Word(Enum value) => JsonNamingPolicy.KebabCaseLower.ConvertName(value.ToString());
+    private static string ToKebabCase(Enum value) => JsonNamingPolicy.KebabCaseLower.ConvertName(value.ToString());
 }

@@ -9,17 +9,17 @@ internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
     private const int PauseFactor = 20;
     private static readonly TimeSpan FailureLifetime = TimeSpan.FromSeconds(1);
 
-    private readonly object sync = new();
+    private readonly object stateLock = new();
     private Task<T>? latest;
-    private long ended;
+    private long endTimestamp;
     private TimeSpan pause;
     private TimeSpan previousDuration = TimeSpan.FromMilliseconds(750); // limits the first pause
 
-    public TimeSpan Age => Stopwatch.GetElapsedTime(Volatile.Read(ref ended));
+    public TimeSpan Age => Stopwatch.GetElapsedTime(Volatile.Read(ref endTimestamp));
 
     public Task<T> GetAsync()
     {
-        lock (sync)
+        lock (stateLock)
         {
             var isFresh = latest switch
             {
@@ -46,7 +46,7 @@ internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
         }
         finally
         {
-            Volatile.Write(ref ended, Stopwatch.GetTimestamp());
+            Volatile.Write(ref endTimestamp, Stopwatch.GetTimestamp());
         }
     }
 }

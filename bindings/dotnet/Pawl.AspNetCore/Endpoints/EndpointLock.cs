@@ -67,7 +67,7 @@ internal sealed class EndpointLock
     /// <returns>Null if they ran. Otherwise the refusal, which the caller must use as the endpoint's result.</returns>
     public async Task<LockProblem?> RunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
     {
-        RequestUnitOfWork.Of(call.HttpContext).Refusal = null; // an outer filter may be retrying
+        RequestLockSet.Of(call.HttpContext).Refusal = null; // an outer filter may be retrying
         var started = false;
         try
         {
@@ -100,7 +100,7 @@ internal sealed class EndpointLock
     private async Task<LockProblem?> AcquireAndRunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
     {
         var http = call.HttpContext;
-        var (locks, provider) = (RequestUnitOfWork.Of(http), GetProvider(http.RequestServices));
+        var (locks, provider) = (RequestLockSet.Of(http), GetProvider(http.RequestServices));
         var names = FormatNames(call);
         var chain = new EnclosingLocks(http, this, names);
         if (names.Length == 0)
@@ -137,7 +137,7 @@ internal sealed class EndpointLock
     private LockProblem Refuse(HttpContext http, PawlException reason)
     {
         (reason as LockBusyException)?.MinHold = minHold;
-        return RequestUnitOfWork.Of(http).Refusal = LockProblem.Refusal(reason);
+        return RequestLockSet.Of(http).Refusal = LockProblem.Refusal(reason);
     }
 
     /// <summary>The minimum hold of a re-entry applies to the whole lock, and counts from its grant.</summary>
@@ -168,7 +168,9 @@ internal sealed class EndpointLock
     /// run of the pipeline, is not a duplicate of itself. It gets the shortest timeout that does re-enter.
     /// </summary>
     private TimeSpan? GetTimeout(LockRequest request) =>
-        timeout == TimeSpan.Zero && Turn.OfCaller().Any(turn => turn.HasNameOf(request)) ? Turn.ShortestReentrantTimeout : timeout;
+        timeout == TimeSpan.Zero && ReentryFrame.OfCaller().Any(frame => frame.HasNameOf(request))
+            ? ReentryFrame.ShortestReentrantTimeout
+            : timeout;
 
     /// <exception cref="InvalidLockNameException">A value is null or empty. All such requests would share one lock.</exception>
     private string[] FormatNames(EndpointFilterInvocationContext call)

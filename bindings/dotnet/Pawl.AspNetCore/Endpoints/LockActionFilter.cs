@@ -5,7 +5,7 @@ using Microsoft.AspNetCore.Mvc.Filters;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The outer filter of a controller action, which acquires. See <see cref="RequestUnitOfWork"/>.</summary>
+/// <summary>The outer filter of a controller action, which acquires. See <see cref="RequestLockSet"/>.</summary>
 internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncActionFilter, IOrderedFilter, ILockFilter
 {
     private const int ModelValidationOrder = -2000; // ModelStateInvalidFilter.Order
@@ -71,5 +71,5 @@ internal sealed class LossActionFilter : IActionFilter, IPageFilter, IFilterProv
     public void OnPageHandlerExecuted(PageHandlerExecutedContext context) =>
         LocksOf(context)?.EndEndpoint(context.ExceptionHandled ? null : context.Exception);
 
-    private static RequestUnitOfWork? LocksOf(FilterContext context) => context.HttpContext.Features.Get<RequestUnitOfWork>();
+    private static RequestLockSet? LocksOf(FilterContext context) => context.HttpContext.Features.Get<RequestLockSet>();
 }

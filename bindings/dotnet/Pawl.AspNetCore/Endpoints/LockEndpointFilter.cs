@@ -4,7 +4,7 @@ using Microsoft.AspNetCore.Mvc.Controllers;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The outer filter of a minimal API endpoint, which acquires. See <see cref="RequestUnitOfWork"/>.</summary>
+/// <summary>The outer filter of a minimal API endpoint, which acquires. See <see cref="RequestLockSet"/>.</summary>
 internal sealed class LockEndpointFilter(EndpointBuilder endpoint, LockAttribute settings) : ILockFilter
 {
     public EndpointLock? Lock { get; private set; }

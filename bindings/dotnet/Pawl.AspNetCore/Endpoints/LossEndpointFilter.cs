@@ -38,7 +38,7 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
     /// </remarks>
     private static async Task RunWithResultAsync(HttpContext http, RequestDelegate handler, bool hasFilters)
     {
-        var locks = http.Features.Get<RequestUnitOfWork>();
+        var locks = http.Features.Get<RequestLockSet>();
         if (!hasFilters)
             locks?.BeginEndpoint();
         try
@@ -65,7 +65,7 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
         return async call =>
         {
             EnclosingLocks.CheckNames(call);
-            var locks = call.HttpContext.Features.Get<RequestUnitOfWork>();
+            var locks = call.HttpContext.Features.Get<RequestLockSet>();
             locks?.BeginEndpoint();
             object? result;
             try

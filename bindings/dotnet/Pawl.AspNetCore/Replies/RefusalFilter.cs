@@ -20,7 +20,7 @@ internal sealed class RefusalFilter : IAsyncAlwaysRunResultFilter, IFilterProvid
             endpoint.FilterFactories.Insert(0, (_, next) => async call =>
             {
                 var result = await next(call);
-                return RequestUnitOfWork.Of(call.HttpContext).Refusal ?? result;
+                return RequestLockSet.Of(call.HttpContext).Refusal ?? result;
             });
         }
 
@@ -35,7 +35,7 @@ internal sealed class RefusalFilter : IAsyncAlwaysRunResultFilter, IFilterProvid
     public Task OnResultExecutionAsync(ResultExecutingContext context, ResultExecutionDelegate next)
     {
         // An action filter outside the lock, such as the controller's own OnActionExecuted, may have replaced the result.
-        var problem = context.HttpContext.Features.Get<RequestUnitOfWork>()?.Refusal ?? context.Result as LockProblem;
+        var problem = context.HttpContext.Features.Get<RequestLockSet>()?.Refusal ?? context.Result as LockProblem;
         if (problem is null)
             return next();
         (context.Result, context.Cancel) = (problem, true);

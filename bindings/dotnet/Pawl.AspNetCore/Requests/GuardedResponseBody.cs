@@ -4,7 +4,7 @@ using Microsoft.AspNetCore.Http.Features;
 namespace Pawl.AspNetCore;
 
 /// <summary>Throws a known loss at code that is about to write a reply, so that the reply can still become a 503.</summary>
-internal sealed class GuardedResponseBody(RequestUnitOfWork locks, IHttpResponseBodyFeature server) : IHttpResponseBodyFeature
+internal sealed class GuardedResponseBody(RequestLockSet locks, IHttpResponseBodyFeature server) : IHttpResponseBodyFeature
 {
     public Stream Stream => Checked().Stream;
 

@@ -54,7 +54,7 @@ internal sealed class PawlStartupFilter : IStartupFilter
 
     private static async Task RunPipelineAsync(HttpContext http, RequestDelegate pipeline)
     {
-        var locks = new RequestUnitOfWork(http);
+        var locks = new RequestLockSet(http);
         var body = http.Features.GetRequiredFeature<IHttpResponseBodyFeature>();
         http.Features.Set<IHttpResponseBodyFeature>(new GuardedResponseBody(locks, body));
         Exception? failure;

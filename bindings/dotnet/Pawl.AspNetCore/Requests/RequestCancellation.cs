@@ -6,14 +6,14 @@ namespace Pawl.AspNetCore;
 /// <remarks>Every request gets it, because middleware and model binding copy the token before any lock is acquired.</remarks>
 internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
 {
-    private readonly RequestUnitOfWork locks;
+    private readonly RequestLockSet locks;
     private readonly IHttpRequestLifetimeFeature server;
     private volatile CancellationTokenSource source = new();
     private CancellationTokenRegistration onDisconnect;
     private CancellationToken token;
-    private bool renewed;
+    private bool hasReplacedToken;
 
-    public RequestCancellation(RequestUnitOfWork locks, IHttpRequestLifetimeFeature server)
+    public RequestCancellation(RequestLockSet locks, IHttpRequestLifetimeFeature server)
     {
         (this.locks, this.server, token) = (locks, server, source.Token);
         ObserveDisconnect();
@@ -23,7 +23,7 @@ internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
     {
         get => token;
         // UseRequestTimeouts, for example, restores the token that it found, which a loss has canceled since.
-        set => token = renewed && value.IsCancellationRequested ? source.Token : value;
+        set => token = hasReplacedToken && value.IsCancellationRequested ? source.Token : value;
     }
 
     public CancellationTokenSource Source => source;
@@ -42,9 +42,9 @@ internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
     public void IgnoreDisconnect() => onDisconnect.Unregister();
 
     /// <summary>Replaces the canceled token. With it, exception handlers could neither roll back nor reply.</summary>
-    public void Renew()
+    public void ReplaceToken()
     {
-        (source, renewed) = (new(), true);
+        (source, hasReplacedToken) = (new(), true);
         token = source.Token;
         IgnoreDisconnect();
         ObserveDisconnect();

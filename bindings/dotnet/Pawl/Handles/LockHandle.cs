@@ -17,7 +17,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     private readonly LockPointer pointer = new();
     private ulong cancelId;
     private double maxHoldSeconds; // for messages, which can be written after the release
-    private Telemetry.Phase held;
+    private Telemetry.Phase holdPhase;
     private readonly TransactionInformation? transaction = FindAmbientTransaction();
 
     // Guarded by a lock on pointer.
@@ -34,7 +34,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         Activity.Current is { IdFormat: ActivityIdFormat.W3C } activity ? activity.TraceId.ToHexString() : null;
 
     /// <summary>Null if nested calls do not re-enter this lock through the call chain.</summary>
-    public Turn? Turn { get; private set; }
+    public ReentryFrame? Frame { get; private set; }
 
     /// <summary>True once the work that acquired the lock has returned, and only its scope keeps it.</summary>
     public bool OutlivesWork { get; set; }
@@ -88,7 +88,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             .Where(handle => handle.Provider == provider && handle.granted && !handle.disposed);
 
     /// <summary>libpawl's warning before the maximum hold time identifies its lock only by the quoted name, which has the prefix.</summary>
-    public static string AdviceOnWarning(NativeClient client, string line) =>
+    public static string GetMaxHoldAdvice(NativeClient client, string line) =>
         Active.Select(entry => entry.Value).Any(handle => handle.OutlivesWork && handle.Provider.Client == client
             && handle.Request.NameArray.Any(name => line.Contains(name + '"')))
             ? Log.LongScopeAdvice
@@ -216,10 +216,10 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     }
 
     /// <summary>Prepares an accepted handle for its caller.</summary>
-    public void BeginHold(bool reentrant, Turn? parent)
+    public void BeginHold(bool reentrant, ReentryFrame? parent)
     {
-        Turn = reentrant ? new(this, parent) : null;
-        held = provider.Telemetry.BeginHold(request, FencingToken);
+        Frame = reentrant ? new(this, parent) : null;
+        holdPhase = provider.Telemetry.BeginHold(request, FencingToken);
     }
 
     private static TransactionInformation? FindAmbientTransaction()
@@ -353,9 +353,9 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
                 return;
             Check();
             disposed = true;
-            if (Turn is { HasReentry: true })
+            if (Frame is { HasReentry: true })
                 provider.ReportOutlivingReentry(request);
-            Turn?.End();
+            Frame?.End();
         }
         if (transaction is { Status: TransactionStatus.Active } && HoldCount == 1) // a re-entry frees nothing
             provider.ReportReleaseBeforeCommit(request);
@@ -367,7 +367,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         else if (result.Code is < 0 and not Native.ECLOSED)
             ReportUnconfirmedRelease(result);
         Free();
-        provider.Telemetry.EndHold(held, loss);
+        provider.Telemetry.EndHold(holdPhase, loss);
     }
 
     private static unsafe int StartRelease(LockPointer pointer, nint arg) =>

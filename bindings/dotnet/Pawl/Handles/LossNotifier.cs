@@ -11,12 +11,12 @@ internal static class LossNotifier
 {
     private const int CheckIntervalMs = 4, MaxThreadsPerCheck = 64;
 
-    private static readonly ConcurrentQueue<Action> Backlog = new();
+    private static readonly ConcurrentQueue<Action> Pending = new();
     private static int supervised;
 
     public static void Enqueue(Action cancel)
     {
-        Backlog.Enqueue(cancel);
+        Pending.Enqueue(cancel);
         if (Interlocked.Exchange(ref supervised, 1) == 0)
             StartThread(Supervise);
     }
@@ -25,20 +25,20 @@ internal static class LossNotifier
     {
         do
         {
-            for (var threads = 1; !Backlog.IsEmpty; threads = Math.Min(2 * threads, MaxThreadsPerCheck))
+            for (var threads = 1; !Pending.IsEmpty; threads = Math.Min(2 * threads, MaxThreadsPerCheck))
             {
-                for (var i = 0; i < threads && !Backlog.IsEmpty; i++)
+                for (var i = 0; i < threads && !Pending.IsEmpty; i++)
                     StartThread(Drain);
                 Thread.Sleep(CheckIntervalMs);
             }
             Interlocked.Exchange(ref supervised, 0);
         }
-        while (!Backlog.IsEmpty && Interlocked.Exchange(ref supervised, 1) == 0);
+        while (!Pending.IsEmpty && Interlocked.Exchange(ref supervised, 1) == 0);
     }
 
     private static void Drain()
     {
-        while (Backlog.TryDequeue(out var cancel))
+        while (Pending.TryDequeue(out var cancel))
             cancel();
     }
 

@@ -19,8 +19,8 @@ internal sealed class NativeClient
     private readonly Thread dispatcher;
     private readonly ConcurrentQueue<Action> posted = new();
     private readonly TaskCompletionSource closing = new();
-    private readonly object wakeGate = new();
-    private bool canWake; // guarded by wakeGate: the client is open
+    private readonly object wakeLock = new();
+    private bool canWake; // guarded by wakeLock: the client is open
     private volatile Task lastReport = Task.CompletedTask;
     private GCHandle self;
 
@@ -83,7 +83,7 @@ internal sealed class NativeClient
 
     private void Wake()
     {
-        lock (wakeGate)
+        lock (wakeLock)
         {
             if (canWake)
                 Native.pawl_client_wake(Pointer);
@@ -98,11 +98,11 @@ internal sealed class NativeClient
 
     private void Dispatch()
     {
-        lock (wakeGate)
+        lock (wakeLock)
             canWake = true;
         for (RunPosted(); !closing.Task.IsCompleted; RunPosted())
             Native.pawl_client_dispatch(Pointer, Native.FOREVER);
-        lock (wakeGate)
+        lock (wakeLock)
             canWake = false;
         Pointer.Dispose();
         Pointer.Closed.Wait();
@@ -126,7 +126,7 @@ internal sealed class NativeClient
             _ => LogLevel.Debug,
         };
         if (kind == LogKind.MaxHoldNear)
-            line += $". {LockHandle.AdviceOnWarning(client, line)}";
+            line += $". {LockHandle.GetMaxHoldAdvice(client, line)}";
         // While the logger blocks, further lines stay in libpawl's queue, which is bounded.
         Task.WaitAny(client.lastReport, client.closing.Task);
         client.Report(() => client.logger.Library(level, kind, line));

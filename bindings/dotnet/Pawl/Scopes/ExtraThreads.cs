@@ -10,7 +10,7 @@ internal static class ExtraThreads
     /// <summary>A process aborts if it cannot create a pool thread, and a container may allow only a few hundred.</summary>
     public const int Limit = 100;
 
-    private static readonly object Sync = new();
+    private static readonly object StateLock = new();
     private static int count, applicationMinimum, currentMinimum;
 
     /// <summary>Returns false at the limit. Otherwise, call <see cref="Remove"/> after the wait.</summary>
@@ -20,7 +20,7 @@ internal static class ExtraThreads
 
     private static bool TryChange(int change)
     {
-        lock (Sync)
+        lock (StateLock)
         {
             if (count + change > Limit)
                 return false;

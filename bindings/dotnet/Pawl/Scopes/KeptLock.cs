@@ -1,9 +1,9 @@
 namespace Pawl;
 
-/// <summary>A lock of a <see cref="UnitOfWork"/>. The unit and each running work have a reference to it.</summary>
+/// <summary>A lock of a <see cref="LockSet"/>. The unit and each running work have a reference to it.</summary>
 internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILockHandle handle)
 {
-    private readonly LockHandle? own = LockHandle.Of(handle); // null for the handle of a mocked provider
+    private readonly LockHandle? unwrapped = LockHandle.Of(handle); // null for the handle of a mocked provider
     private int references = 1;
 
     public ILockProvider Provider => provider;
@@ -11,10 +11,11 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
     public ILockHandle Handle => handle;
 
     /// <summary>Where the scope's tasks take turns. Null for the handle of a mocked provider.</summary>
-    public Turn? Turn { get; } = LockHandle.Of(handle) is { } held ? held.Turn ?? new(held, parent: null) : null;
+    public ReentryFrame? Frame { get; } =
+        LockHandle.Of(handle) is { } held ? held.Frame ?? new(held, parent: null) : null;
 
     /// <summary>Whether calls of <see cref="ILockProvider"/> re-enter it. They never re-enter a semaphore.</summary>
-    public bool IsReentrant => own?.Turn is not null;
+    public bool IsReentrant => unwrapped?.Frame is not null;
 
     /// <summary>Drops one reference to each lock. The last reference releases the lock.</summary>
     /// <remarks>All releases start at once, so that none of them needs a thread of a starved pool.</remarks>
@@ -24,27 +25,27 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
     public ILockHandle HandleFor(string name) => request.NameArray.Length == 1 ? handle : new NamedHandle(handle, name);
 
     /// <summary>If the lock reaches its maximum hold time from now on, the cause is the scope, and not slow work.</summary>
-    public void EndFirstWork()
+    public void MarkOutlivesWork()
     {
-        if (own is { IsLost: false })
-            own.OutlivesWork = true;
+        if (unwrapped is { IsLost: false })
+            unwrapped.OutlivesWork = true;
     }
 
     public void AddReference() => Interlocked.Increment(ref references);
 
     /// <summary>Waits until no parallel task works under the lock. The caller must end the result.</summary>
-    public async Task<Turn?> WaitForTurnAsync(LockWait wait)
+    public async Task<ReentryFrame?> WaitToReenterAsync(LockWait wait)
     {
-        while (Turn is not null)
+        while (Frame is not null)
         {
-            ObjectDisposedException.ThrowIf(Turn.Handle is null, typeof(ILockHandle));
-            var parent = Turn.FindInnermost() ?? Turn;
+            ObjectDisposedException.ThrowIf(Frame.Handle is null, typeof(ILockHandle));
+            var parent = Frame.FindInnermost() ?? Frame;
             parent.RefuseUpgrade(wait.Request);
-            if (!await wait.EnterAsync(parent.Gate).ConfigureAwait(false))
+            if (!await wait.EnterAsync(parent.ReentrySemaphore).ConfigureAwait(false))
                 throw LockBusyException.BehindParallelTask(wait.Request);
             if (parent.Handle is not null)
-                return new(own!, parent);
-            parent.Gate.Release();
+                return new(unwrapped!, parent);
+            parent.ReentrySemaphore.Release();
         }
         return null;
     }

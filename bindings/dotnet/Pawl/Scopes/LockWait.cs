@@ -17,9 +17,9 @@ internal sealed record LockWait(
         Blocking ? Task.FromResult(Acquire(request)) : Provider.AcquireAsync(request, Remaining, CancellationToken).AsTask();
 
     /// <summary>Returns false at the timeout.</summary>
-    public Task<bool> EnterAsync(SemaphoreSlim gate) => Blocking
-        ? Task.FromResult(gate.Wait(Remaining, CancellationToken))
-        : gate.WaitAsync(Remaining, CancellationToken);
+    public Task<bool> EnterAsync(SemaphoreSlim semaphore) => Blocking
+        ? Task.FromResult(semaphore.Wait(Remaining, CancellationToken))
+        : semaphore.WaitAsync(Remaining, CancellationToken);
 
     /// <summary>Returns false at the timeout.</summary>
     public async Task<bool> UntilAsync(Task signal)
@@ -38,7 +38,7 @@ internal sealed record LockWait(
         if (!ExtraThreads.TryAdd())
         {
             // A crowd on one name must not fail the callers of a free name, so they still get one attempt.
-            return Provider.TryAcquire(request, Turn.ShortestReentrantTimeout, CancellationToken) ?? throw new LockBusyException(
+            return Provider.TryAcquire(request, ReentryFrame.ShortestReentrantTimeout, CancellationToken) ?? throw new LockBusyException(
                 $"Lock '{request}' is busy, and RunAndHold has reached its limit of {ExtraThreads.Limit} waiting threads."
                 + " Call RunAndHoldAsync, whose waiters need no thread.")
             {

@@ -5,33 +5,33 @@ namespace Pawl;
 /// <summary>A scoped service that stands for its dependency-injection scope, and ends with it.</summary>
 internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
 {
-    private readonly UnitOfWork? request;
-    private readonly UnitOfWork own;
-    private volatile UnitOfWork? bound; // request or own, once it is known when this scope's locks may end
+    private readonly LockSet? requestLocks;
+    private readonly LockSet ownLocks;
+    private volatile LockSet? boundLocks; // request or own, once it is known when this scope's locks may end
 
     public ScopeLifetime()
     {
-        request = UnitOfWork.CurrentRequest;
-        own = new(request);
+        requestLocks = LockSet.CurrentRequest;
+        ownLocks = new(requestLocks);
     }
 
     /// <summary>It has no locks until the scope is bound.</summary>
-    public UnitOfWork Unit => TryBindToRequest() ? bound! : own;
+    public LockSet LockSet => TryBindToRequest() ? boundLocks! : ownLocks;
 
     /// <summary>A request's own services end after its reply, but their locks must end with its pipeline.</summary>
     /// <returns>Whether the scope is bound now, to the request or to itself.</returns>
     public bool TryBindToRequest()
     {
-        if (bound is null && request?.Owns(this) == true)
-            bound = request;
-        return bound is not null;
+        if (boundLocks is null && requestLocks?.Owns(this) == true)
+            boundLocks = requestLocks;
+        return boundLocks is not null;
     }
 
-    public void Bind() => bound = Unit;
+    public void Bind() => boundLocks = LockSet;
 
-    public void Dispose() => own.EndAsync(blocking: true).GetAwaiter().GetResult();
+    public void Dispose() => ownLocks.EndAsync(blocking: true).GetAwaiter().GetResult();
 
-    public ValueTask DisposeAsync() => new(own.EndAsync(blocking: false));
+    public ValueTask DisposeAsync() => new(ownLocks.EndAsync(blocking: false));
 }
 
 /// <summary>A singleton that identifies the container's root, which lasts as long as the application.</summary>

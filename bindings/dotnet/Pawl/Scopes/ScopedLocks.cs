@@ -4,11 +4,17 @@ namespace Pawl;
 /// <remarks>Only acquiring needs a bound scope. Shared code, such as a check in SaveChanges, also runs where there are no locks.</remarks>
 internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeout, ScopeLifetime? lifetime) : IScopedLocks
 {
-    public CancellationToken LostToken => Unit.LostToken;
+    public CancellationToken LostToken => LockSet.LostToken;
 
     /// <summary>A singleton, such as an interceptor of SaveChanges, has no locks of its own. It checks those of the current request.</summary>
-    private UnitOfWork Unit => (lifetime?.Unit ?? UnitOfWork.CurrentRequest ?? Lifetime.Unit) is { HasEnded: false } unit
-        ? unit : throw UnitOfWork.CreateEndedException();
+    private LockSet LockSet
+    {
+        get
+        {
+            var lockSet = lifetime?.LockSet ?? LockSet.CurrentRequest ?? Lifetime.LockSet;
+            return lockSet.HasEnded ? throw LockSet.CreateEndedException() : lockSet;
+        }
+    }
 
     private ScopeLifetime Lifetime => lifetime ?? throw new InvalidOperationException(
         "IScopedLocks was resolved outside a scope, as in a singleton, so pawl cannot know when its locks may end. Resolve it from"
@@ -16,10 +22,10 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
 
     public void BindToScope() => Lifetime.Bind();
 
-    public ILockHandle GetLock(string name) => Unit.Find(provider, name)?.HandleFor(name)
+    public ILockHandle GetLock(string name) => LockSet.Find(provider, name)?.HandleFor(name)
         ?? throw new InvalidOperationException($"The scope does not hold lock '{name}'. Call RunAndHoldAsync first.");
 
-    public void ThrowIfLost() => Unit.ThrowIfLost();
+    public void ThrowIfLost() => LockSet.ThrowIfLost();
 
     public Task RunAndHoldAsync(
         LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout, CancellationToken cancellationToken) =>
@@ -52,20 +58,20 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
         request.Validate();
         timeout = DurationRange.Wait.Check(timeout, nameof(timeout)) ?? request.DefaultTimeout;
         var wait = new LockWait(provider, request, timeout ?? defaultTimeout, blocking, cancellationToken);
-        var scope = Lifetime.TryBindToRequest() ? Lifetime.Unit : throw CreateUnboundException(request);
-        scope.Enter();
-        var heldBefore = Array.ConvertAll(request.NameArray, name => scope.Find(provider, name));
+        var lockSet = Lifetime.TryBindToRequest() ? Lifetime.LockSet : throw CreateUnboundException(request);
+        lockSet.Enter();
+        var heldBefore = Array.ConvertAll(request.NameArray, name => lockSet.Find(provider, name));
         // No ConfigureAwait(false): the work runs in the caller's synchronization context.
-        var locks = await scope.AcquireAsync(wait);
-        var turns = new Stack<Turn?>();
+        var locks = await lockSet.AcquireAsync(wait);
+        var frames = new Stack<ReentryFrame?>();
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(
             [cancellationToken, .. locks.Select(held => held.Handle.LostToken)]);
         try
         {
             foreach (var held in locks)
             {
-                turns.Push(await held.WaitForTurnAsync(wait));
-                turns.Peek()?.JoinFlow();
+                frames.Push(await held.WaitToReenterAsync(wait));
+                frames.Peek()?.JoinFlow();
             }
             ThrowIfOneIsLost(cause: null);
             cancellationToken.ThrowIfCancellationRequested();
@@ -80,9 +86,9 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
         finally
         {
             foreach (var held in locks.Where(held => !heldBefore.Contains(held)))
-                held.EndFirstWork();
-            foreach (var turn in turns)
-                turn?.End();
+                held.MarkOutlivesWork();
+            foreach (var frame in frames)
+                frame?.End();
             await KeptLock.ReleaseAllAsync(locks, blocking).ConfigureAwait(false);
         }
 
@@ -90,7 +96,7 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
         {
             if (Array.Find(locks, held => held.Handle.LostToken.IsCancellationRequested) is not { } lost)
                 return;
-            scope.OnThrowingLoss();
+            lockSet.OnThrowingLoss();
             throw LockProviderExtensions.LossOf(lost.Handle, cause);
         }
     }

@@ -5,21 +5,21 @@ namespace Pawl;
 /// Each async flow has a chain of its turns, innermost first. A child task inherits the chain and looks exactly like
 /// a nested call. To keep parallel children out of each other's way, a turn admits one re-entry at a time.
 /// </remarks>
-internal sealed class Turn
+internal sealed class ReentryFrame
 {
     /// <summary>For a try that must re-enter. A timeout of zero never does.</summary>
     public static readonly TimeSpan ShortestReentrantTimeout = TimeSpan.FromMilliseconds(1);
 
     private static readonly AsyncLocal<Link?> Innermost = new();
 
-    private readonly Turn root; // the first turn of this owner
+    private readonly ReentryFrame root; // the first turn of this owner
     private readonly bool shared;
-    private readonly Turn? parent; // the turn that this one re-entered
+    private readonly ReentryFrame? parent; // the turn that this one re-entered
     private volatile LockHandle? handle; // null once it has ended
-    private SemaphoreSlim? gate;
-    private volatile UnitOfWork? unit;
+    private SemaphoreSlim? semaphore;
+    private volatile LockSet? lockSet;
 
-    public Turn(LockHandle handle, Turn? parent)
+    public ReentryFrame(LockHandle handle, ReentryFrame? parent)
     {
         (this.handle, this.parent) = (handle, parent);
         root = parent?.root ?? this;
@@ -33,60 +33,64 @@ internal sealed class Turn
     public bool IsReadOnly => root.shared;
 
     /// <summary>The unit that may have uncommitted work under this turn. Null if the application releases the lock itself.</summary>
-    public UnitOfWork? Unit
+    public LockSet? LockSet
     {
-        get => unit ?? parent?.Unit;
-        set => unit = value;
+        get => lockSet ?? parent?.LockSet;
+        set => lockSet = value;
     }
 
     /// <summary>False in another unit of work, which would read the data from before this one's commit.</summary>
-    public bool IsOpenToCaller => IsReadOnly || Unit is not { } own || own == UnitOfWork.Current;
+    public bool CallerMayReenter => IsReadOnly || LockSet is not { } holdingSet || holdingSet == LockSet.Current;
 
     /// <summary>Taken for the lifetime of each re-entry.</summary>
-    public SemaphoreSlim Gate => Volatile.Read(ref gate)
-        ?? Interlocked.CompareExchange(ref gate, new(IsReadOnly ? int.MaxValue : 1), null) ?? gate;
+    public SemaphoreSlim ReentrySemaphore => Volatile.Read(ref semaphore)
+        ?? Interlocked.CompareExchange(ref semaphore, new(IsReadOnly ? int.MaxValue : 1), null) ?? semaphore;
 
     /// <summary>True while a re-entry into an exclusive turn is running. The lock of the caller's request is not one.</summary>
-    public bool HasReentry => Volatile.Read(ref gate) is { CurrentCount: 0 }
-        && !UnitOfWork.CurrentTurns.Any(turn => turn.handle is not null && turn.IsInside(this));
+    public bool HasReentry => Volatile.Read(ref semaphore) is { CurrentCount: 0 }
+        && !LockSet.CurrentFrames.Any(frame => frame.handle is not null && frame.IsInside(this));
 
     /// <summary>The turns of the caller's flow that have not ended, innermost first.</summary>
-    public static IEnumerable<Turn> OfFlow()
+    public static IEnumerable<ReentryFrame> OfFlow()
     {
         for (var link = SkipEnded(Innermost.Value); link is not null; link = link.Outer = SkipEnded(link.Outer))
-            yield return link.Turn;
+            yield return link.Frame;
     }
 
     /// <summary>The turns of the caller's flow, scope and request, whether or not the caller may re-enter them.</summary>
-    public static IEnumerable<Turn> OfCaller() =>
-        OfFlow().Concat(UnitOfWork.Current?.LocksWithRequest.Select(held => held.Turn).OfType<Turn>() ?? []);
+    public static IEnumerable<ReentryFrame> OfCaller() =>
+        OfFlow().Concat(LockSet.Current?.LocksWithRequest.Select(held => held.Frame).OfType<ReentryFrame>() ?? []);
 
     /// <summary>Finds the turn of the caller's flow or scope that a request would re-enter.</summary>
-    public static Turn? Find(LockProvider provider, LockRequest request) =>
-        OfFlow().Concat(UnitOfWork.CurrentTurns).FirstOrDefault(turn => turn.Admits(provider, request))?.FindInnermost();
+    public static ReentryFrame? Find(LockProvider provider, LockRequest request) =>
+        OfFlow().Concat(LockSet.CurrentFrames)
+            .FirstOrDefault(frame => frame.CanBeReenteredBy(provider, request))?.FindInnermost();
 
     /// <summary>Finds the turn of the same owner at whose gate the caller must wait for its turn.</summary>
-    public Turn? FindInnermost()
+    public ReentryFrame? FindInnermost()
     {
         // Inside a multi-key lock, the flow may have passed the gate already, for another of its names.
         var innermost = OfFlow().FirstOrDefault(IsUsable);
 
         // A turn of the scope keeps the gate of the turn that it re-entered until the scope ends. A caller that went
         // to that gate would wait for its own request.
-        foreach (var turn in UnitOfWork.CurrentTurns)
+        foreach (var frame in LockSet.CurrentFrames)
         {
-            if (IsUsable(turn) && (innermost is null || turn.IsInside(innermost)))
-                return turn;
+            if (IsUsable(frame) && (innermost is null || frame.IsInside(innermost)))
+                return frame;
         }
         return innermost;
 
-        bool IsUsable(Turn turn) => turn.root == root && turn.handle is not null && turn.IsOpenToCaller;
+        bool IsUsable(ReentryFrame frame) => frame.root == root && frame.handle is not null && frame.CallerMayReenter;
     }
 
     /// <summary>Whether this turn alone keeps the store from granting a request. A null owner is a new one.</summary>
-    public bool Excludes(LockProvider provider, LockRequest request, LockOwner? owner) =>
-        handle?.Provider == provider && HasNameOf(request) && request.Limit is null or 1 && !(IsReadOnly && request.Shared)
-        && handle?.OwnerUnlessDisposed is { } holder && holder != owner;
+    public bool Excludes(LockProvider provider, LockRequest request, LockOwner? owner)
+    {
+        var isSameLock = handle?.Provider == provider && HasNameOf(request);
+        var modesConflict = request.Limit is null or 1 && !(IsReadOnly && request.Shared);
+        return isSameLock && modesConflict && handle?.OwnerUnlessDisposed is { } holder && holder != owner;
+    }
 
     public bool HasNameOf(LockRequest request) => handle is { } held && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);
 
@@ -103,12 +107,12 @@ internal sealed class Turn
     }
 
     /// <summary>Makes the caller's flow a re-entry of a turn that no other task knows yet. The caller must end it.</summary>
-    public Turn TakeFirstTurn()
+    public ReentryFrame BeginFirstReentry()
     {
-        Gate.Wait();
-        var turn = new Turn(handle!, parent: this);
-        turn.JoinFlow();
-        return turn;
+        ReentrySemaphore.Wait();
+        var frame = new ReentryFrame(handle!, parent: this);
+        frame.JoinFlow();
+        return frame;
     }
 
     /// <summary>Adds the turn to the caller's flow. An async method's caller does not see this.</summary>
@@ -120,34 +124,35 @@ internal sealed class Turn
         handle = null;
         if (parent is null)
             return;
-        if (Gate.Wait(0))
-            OpenGates();
+        if (ReentrySemaphore.Wait(0))
+            ReleaseSemaphores();
         else // a child task is still inside
-            Gate.WaitAsync().ContinueWith(_ => OpenGates(), TaskScheduler.Default);
+            ReentrySemaphore.WaitAsync().ContinueWith(_ => ReleaseSemaphores(), TaskScheduler.Default);
 
-        void OpenGates()
+        void ReleaseSemaphores()
         {
-            Gate.Release();
-            parent.Gate.Release();
+            ReentrySemaphore.Release();
+            parent.ReentrySemaphore.Release();
         }
     }
 
     private static Link? SkipEnded(Link? link)
     {
-        while (link is { Turn.handle: null })
+        while (link is { Frame.handle: null })
             link = link.Outer;
         return link;
     }
 
-    private bool IsInside(Turn other) => parent is not null && (parent == other || parent.IsInside(other));
+    private bool IsInside(ReentryFrame other) => parent is not null && (parent == other || parent.IsInside(other));
 
-    private bool Admits(LockProvider provider, LockRequest request) =>
-        handle is { Request.Reentrant: true } held && held.Provider == provider && HasNameOf(request) && IsOpenToCaller;
+    private bool CanBeReenteredBy(LockProvider provider, LockRequest request) =>
+        handle is { Request.Reentrant: true } held && held.Provider == provider
+        && HasNameOf(request) && CallerMayReenter;
 
     /// <summary>A turn's place in one chain. An async decorator of the provider and its caller have separate chains.</summary>
-    private sealed class Link(Turn turn)
+    private sealed class Link(ReentryFrame frame)
     {
-        public Turn Turn => turn;
+        public ReentryFrame Frame => frame;
         public Link? Outer { get; set; }
     }
 }

@@ -20,16 +20,16 @@ namespace Pawl.AspNetCore;
 /// throwing. What the application makes of that exception stands, unless the reply had already started.
 /// A loss that is unknown when the pipeline ends does not affect the request, whose work is committed.
 /// </remarks>
-internal sealed class RequestUnitOfWork : UnitOfWork
+internal sealed class RequestLockSet : LockSet
 {
-    private readonly HttpContext http; // the server reuses it, so background tasks must check HasEnded under Sync
+    private readonly HttpContext http; // the server reuses it, so background tasks must check HasEnded under StateLock
     private readonly RequestCancellation cancellation;
-    private volatile Watch[] watches = []; // changed under Sync
-    private int outerFilters; // how many are running
+    private volatile LossWatch[] watches = []; // changed under StateLock
+    private int runningLockFilters; // how many are running
     private bool inEndpoint, needsNewToken;
 
     /// <summary>Call it from the outermost middleware, so that all code of the request can re-enter its locks.</summary>
-    public RequestUnitOfWork(HttpContext http) : base(outer: null)
+    public RequestLockSet(HttpContext http) : base(requestLocks: null)
     {
         this.http = http;
         cancellation = new(this, http.Features.Get<IHttpRequestLifetimeFeature>() ?? new HttpRequestLifetimeFeature());
@@ -48,18 +48,18 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     /// <summary>Why the endpoint did not run, until that reply is sent. See <see cref="RefusalFilter"/>.</summary>
     public LockProblem? Refusal { get; set; }
 
-    protected override UnitOfWork Request => this;
+    protected override LockSet Request => this;
 
     private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
 
-    public static RequestUnitOfWork Of(HttpContext http) => http.Features.Get<RequestUnitOfWork>()
+    public static RequestLockSet Of(HttpContext http) => http.Features.Get<RequestLockSet>()
         ?? throw new InvalidOperationException(
             "[Lock] and WithLock need AddPawl or AddKeyedPawl, also if you register an ILockProvider of your own.");
 
     public override bool Owns(ScopeLifetime services)
     {
         IServiceProvider? own;
-        lock (Sync)
+        lock (StateLock)
             own = HasEnded ? null : http.RequestServices;
         try
         {
@@ -119,7 +119,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     /// <summary>Takes over an endpoint's new lock, and runs the application's filters and the endpoint.</summary>
     public async Task AddAndRunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
     {
-        held.Turn?.Unit = this;
+        held.Frame?.LockSet = this;
         if (scope == LockScope.Action)
         {
             await RunAsync(held, scope, invoke);
@@ -127,7 +127,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         }
         // Outer code may have started a task that runs beside the endpoint. That task must not re-enter while the
         // endpoint works, so the endpoint takes the first turn.
-        var turn = held.IsReentrant ? held.Turn!.TakeFirstTurn() : null;
+        var frame = held.IsReentrant ? held.Frame!.BeginFirstReentry() : null;
         try
         {
             await AddAsync(held);
@@ -136,7 +136,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         }
         finally
         {
-            turn?.End();
+            frame?.End();
         }
     }
 
@@ -145,7 +145,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     {
         var watch = AddWatch(held, scope);
         watch.SurroundsEndpoint = true;
-        outerFilters++;
+        runningLockFilters++;
         try
         {
             await invoke(LinkRequestAborted(watch));
@@ -160,7 +160,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         async ValueTask LeaveFiltersAsync(Exception? error)
         {
             (watch.SurroundsEndpoint, inEndpoint) = (false, false);
-            outerFilters--;
+            runningLockFilters--;
             // A loss during a filter's commit is thrown too, because middleware may not have committed yet.
             var loss = scope == LockScope.Action ? EndWatch(watch, error) : TakeLoss(error);
             if (scope == LockScope.Action)
@@ -198,7 +198,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         if (!AreHeld)
             return null;
         LockLostException? loss = null;
-        lock (Sync)
+        lock (StateLock)
         {
             foreach (var watch in watches)
             {
@@ -215,10 +215,10 @@ internal sealed class RequestUnitOfWork : UnitOfWork
                 if (http.Response.HasStarted)
                     LateFailure ??= loss;
             }
-            if (needsNewToken && outerFilters == 0)
+            if (needsNewToken && runningLockFilters == 0)
             {
                 needsNewToken = false;
-                cancellation.Renew();
+                cancellation.ReplaceToken();
             }
         }
         return loss == cause ? null : loss;
@@ -227,7 +227,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     /// <summary>Ends the request's locks. From now on, a loss is only logged and counted.</summary>
     public Task ReleaseAsync()
     {
-        lock (Sync)
+        lock (StateLock)
         {
             watches = [];
             return EndAsync(blocking: false);
@@ -244,23 +244,23 @@ internal sealed class RequestUnitOfWork : UnitOfWork
         return held;
     }
 
-    private Watch AddWatch(KeptLock held, LockScope? endpointScope)
+    private LossWatch AddWatch(KeptLock held, LockScope? endpointScope)
     {
-        var watch = new Watch(held, endpointScope);
-        lock (Sync)
+        var watch = new LossWatch(held, endpointScope);
+        lock (StateLock)
         {
             if (!HasEnded)
                 watches = [watch, .. watches];
         }
-        held.Handle.LostToken.UnsafeRegister(static self => ((RequestUnitOfWork)self!).CancelAtLoss(), this);
+        held.Handle.LostToken.UnsafeRegister(static self => ((RequestLockSet)self!).CancelAtLoss(), this);
         return watch;
     }
 
     /// <summary>Like <see cref="TakeLoss"/>. A later loss of this lock, as at its release, leaves the reply alone.</summary>
-    private LockLostException? EndWatch(Watch watch, Exception? cause)
+    private LockLostException? EndWatch(LossWatch watch, Exception? cause)
     {
         watch.Link.Unregister();
-        lock (Sync)
+        lock (StateLock)
         {
             var loss = TakeLoss(cause);
             watches = Array.FindAll(watches, other => other != watch);
@@ -271,13 +271,13 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     private void CancelAtLoss()
     {
         CancellationTokenSource? source;
-        lock (Sync)
+        lock (StateLock)
             source = HasUnreportedLoss ? cancellation.Source : null;
         source?.Cancel();
     }
 
     /// <summary>Middleware may have replaced RequestAborted by a token that a loss would not cancel.</summary>
-    private CancellationToken LinkRequestAborted(Watch watch)
+    private CancellationToken LinkRequestAborted(LossWatch watch)
     {
         if (http.RequestAborted == cancellation.Source.Token)
             return http.RequestAborted;
@@ -290,7 +290,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
 
     private void RefuseWebSocket(LockRequest request)
     {
-        lock (Sync)
+        lock (StateLock)
         {
             if (!HasEnded && IsWebSocket)
                 http.Features.Set<IHttpWebSocketFeature>(new RefusedWebSocket(request));
@@ -298,7 +298,7 @@ internal sealed class RequestUnitOfWork : UnitOfWork
     }
 
     /// <summary>A lock whose loss fails the request.</summary>
-    private sealed class Watch(KeptLock held, LockScope? endpointScope)
+    private sealed class LossWatch(KeptLock held, LockScope? endpointScope)
     {
         public KeptLock Lock => held;
         public LockScope? EndpointScope => endpointScope; // null for a lock of IScopedLocks

@@ -5,25 +5,25 @@ namespace Pawl;
 /// All code of a unit re-enters its locks, one task at a time. Any other unit waits until this one has ended, because it
 /// would otherwise read the data from before this unit's commit.
 /// </remarks>
-/// <param name="outer">The request in which this scope was created, if any.</param>
-internal class UnitOfWork(UnitOfWork? outer)
+/// <param name="requestLocks">The request in which this scope was created, if any.</param>
+internal class LockSet(LockSet? requestLocks)
 {
-    private static readonly AsyncLocal<UnitOfWork?> Ambient = new();
+    private static readonly AsyncLocal<LockSet?> Ambient = new();
 
-    // Changed only under a lock on Sync.
+    // Changed only under a lock on StateLock.
     private volatile KeptLock[] locks = []; // newest first
     private volatile bool ended;
     private List<(string[] Names, Task Done)>? acquiring;
-    private CancellationTokenSource? lost;
+    private CancellationTokenSource? lostSource;
 
     /// <summary>The unit whose work the caller's flow is running.</summary>
-    public static UnitOfWork? Current => Ambient.Value;
+    public static LockSet? Current => Ambient.Value;
 
     /// <summary>The reentrant turns of the caller's scope, newest first. Some may have ended.</summary>
-    public static Turn[] CurrentTurns => Current?.Turns ?? [];
+    public static ReentryFrame[] CurrentFrames => Current?.Frames ?? [];
 
     /// <summary>The scope of the request that started the caller's flow. It may have ended.</summary>
-    public static UnitOfWork? CurrentRequest => Current?.Request;
+    public static LockSet? CurrentRequest => Current?.Request;
 
     public bool HasEnded => ended;
 
@@ -31,27 +31,27 @@ internal class UnitOfWork(UnitOfWork? outer)
     {
         get
         {
-            lock (Sync)
+            lock (StateLock)
             {
-                if (lost is null)
+                if (lostSource is null)
                 {
-                    lost = new();
+                    lostSource = new();
                     foreach (var held in locks)
-                        CancelAtLoss(held, lost);
+                        CancelAtLoss(held, lostSource);
                 }
-                return lost.Token;
+                return lostSource.Token;
             }
         }
     }
 
-    protected object Sync { get; } = new();
+    protected object StateLock { get; } = new();
 
-    protected virtual UnitOfWork? Request => outer;
+    protected virtual LockSet? Request => requestLocks;
 
     /// <summary>The locks of this unit, and of the request in which it was created.</summary>
-    public KeptLock[] LocksWithRequest => outer is null ? locks : [.. locks, .. outer.locks];
+    public KeptLock[] LocksWithRequest => requestLocks is null ? locks : [.. locks, .. requestLocks.locks];
 
-    private Turn[] Turns => [.. LocksWithRequest.Where(held => held.IsReentrant).Select(held => held.Turn!)];
+    private ReentryFrame[] Frames => [.. LocksWithRequest.Where(held => held.IsReentrant).Select(held => held.Frame!)];
 
     public static ObjectDisposedException CreateEndedException() => new(nameof(IScopedLocks),
         "The request or scope of these locks has ended. Work that continues in the background needs its own scope, and BindToScope().");
@@ -91,7 +91,7 @@ internal class UnitOfWork(UnitOfWork? outer)
             var done = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
             string[] missing;
             Task? earlier;
-            lock (Sync)
+            lock (StateLock)
             {
                 if (ended)
                     throw CreateEndedException();
@@ -119,7 +119,7 @@ internal class UnitOfWork(UnitOfWork? outer)
             }
             finally
             {
-                lock (Sync)
+                lock (StateLock)
                     acquiring.Remove((missing, done.Task));
                 done.SetResult();
             }
@@ -130,7 +130,7 @@ internal class UnitOfWork(UnitOfWork? outer)
     public Task EndAsync(bool blocking)
     {
         KeptLock[] held;
-        lock (Sync)
+        lock (StateLock)
             (held, locks, ended) = (locks, [], true);
         return KeptLock.ReleaseAllAsync(held, blocking);
     }
@@ -139,11 +139,11 @@ internal class UnitOfWork(UnitOfWork? outer)
     protected Task AddAsync(KeptLock held, bool blocking = false)
     {
         CancellationTokenSource? source;
-        lock (Sync)
+        lock (StateLock)
         {
             if (ended)
                 return KeptLock.ReleaseAllAsync([held], blocking);
-            (locks, source) = ([held, .. locks], lost);
+            (locks, source) = ([held, .. locks], lostSource);
         }
         if (source is not null)
             CancelAtLoss(held, source);
@@ -166,7 +166,7 @@ internal class UnitOfWork(UnitOfWork? outer)
     private async Task AcquireMissingAsync(LockWait wait, string[] names)
     {
         var held = await AcquireFromStoreAsync(wait, wait.Request with { NameArray = names }).ConfigureAwait(false);
-        held.Turn?.Unit = this;
+        held.Frame?.LockSet = this;
         await AddAsync(held, wait.Blocking).ConfigureAwait(false);
     }
 }
