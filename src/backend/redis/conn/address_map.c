@@ -1,3 +1,4 @@
+/* Translates the addresses that servers announce. See address_map.h. */
 #include "backend/redis/conn/address_map.h"
 
 #include <string.h>

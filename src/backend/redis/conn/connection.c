@@ -1,3 +1,4 @@
+/* Dialing, handshake, socket I/O and timeouts of one RESP connection. See connection.h. */
 #include "backend/redis/conn/connection.h"
 
 #include <stdarg.h>
@@ -39,7 +40,8 @@ void pawli_conn_config_init(struct pawli_conn_config *config)
     const struct pawl_client_options *opts = config->opts;
 
     config->tls = pawli_tls_config_of(opts, &config->roots);
-    /* Loading takes tens of milliseconds, so keep it off the loop. */
+    /* Loading the CA certificates takes tens of milliseconds. Do it here, so that it does not block
+     * the event loop during the first connect. */
     if (config->use_tls && opts->ca_file == NULL && !config->tls.insecure)
         pawli_tls_load_roots(&config->roots);
 }
@@ -108,9 +110,12 @@ static const char *tls_hint(const struct pawli_conn *conn)
     return " (if the port expects TLS, use rediss:// or ssl=true)";
 }
 
+/* Records a message for a failed read or write, with a hint at its likely cause. Returns the error
+ * code to report. */
 static int stream_error(struct pawli_conn *conn, int code)
 {
-    /* A proxy closes in an orderly way. A reset may be a network fault. */
+    /* A peer that replies to PING but then closes the connection during the handshake is a proxy
+     * that lacks our commands. Only an orderly close shows that: a reset may be a network fault. */
     if (conn->proxy_test == PAWLI_PING_ANSWERED && conn->stream.eof)
         return pawli_conn_error(
             conn, PAWL_ENOTSUP,
@@ -118,7 +123,8 @@ static int stream_error(struct pawli_conn *conn, int code)
             "proxies such as twemproxy are not supported: connect to Redis directly");
     if (conn->received_data || code != PAWL_ECONNECT)
         return pawli_conn_error(conn, code, "%s", conn->stream.reason);
-    /* TLS 1.3 reports a missing client certificate after the handshake, and RST can hide that. */
+    /* With TLS 1.3, a server rejects a missing client certificate only after the TLS handshake, and
+     * a TCP reset can discard its alert. So name the certificate as a possible cause. */
     if (conn->config->use_tls)
         return pawli_conn_error(conn, PAWL_ETLS,
                                 "%s right after the TLS handshake (the server may need a client "
@@ -139,7 +145,8 @@ static void set_status(struct pawli_conn *conn, int code, const char *detail)
     (void)snprintf(conn->detail, sizeof conn->detail, "%s", detail);
 }
 
-/* If a reply is outstanding, the server may have been unusable since that command was sent. */
+/* Records when the outage began, unless that is already known. If a command is still waiting for
+ * its reply, the outage counts from the time when that command was sent. */
 static void mark_unusable(struct pawli_conn *conn)
 {
     int64_t timeout_ns = conn->config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
@@ -171,7 +178,8 @@ static void schedule_dial(struct pawli_conn *conn, bool immediately)
     pawli_loop_timer_set(conn->config->loop, &conn->timer, at_ns);
 }
 
-/* Closes the socket after the error in conn->reason. */
+/* Closes the socket after an error whose text is in conn->reason, and arranges the next connection
+ * attempt. */
 static void fail_socket(struct pawli_conn *conn, int code)
 {
     int64_t uptime_ns = pawli_boot_ns() - conn->ready_ns;
@@ -184,9 +192,10 @@ static void fail_socket(struct pawli_conn *conn, int code)
         return;
     }
     set_status(conn, code, conn->reason);
-    /* Back off from a server that drops every new connection. */
+    /* Reconnect at once only if the connection had lasted for a while. A server that drops every
+     * new connection would otherwise cause a tight loop. */
     schedule_dial(conn, uptime_ns >= conn->backoff.max_ms * PAWLI_NS_PER_MS);
-    /* Many servers close idle connections routinely. */
+    /* Many servers routinely close idle connections, so warn only if a reply was outstanding. */
     pawli_conn_log(conn, idle ? PAWL_LOG_INFO : PAWL_LOG_WARN, "connection lost: %s", conn->detail);
     conn->on_state(conn, code);
 }
@@ -258,7 +267,8 @@ static int check_auth(struct pawli_conn *conn, const redisReply *reply)
         return pawli_conn_error(
             conn, PAWL_EVERSION,
             "this server has no user names, which need Redis 6.0 or later; give only the password, as in redis://:PASSWORD@HOST");
-    /* An unknown error may quote the arguments, including the password. */
+    /* An unknown error reply may quote the arguments of AUTH. Cut it at the first quote or
+     * separator, so that the password cannot reach a message or the log. */
     truncated.len = strcspn(reply->str, "'`\",:");
     (void)pawli_conn_rejected(conn, "AUTH", &truncated);
     return PAWL_EAUTH;
@@ -306,13 +316,16 @@ static int encode_setname(struct pawli_conn *conn)
 
 static int check_setname(struct pawli_conn *conn, const redisReply *reply)
 {
-    conn->is_direct = reply->type != REDIS_REPLY_ERROR; /* Envoy refuses CLIENT */
+    /* A refusal of CLIENT SETNAME is a sign of a proxy, such as Envoy. */
+    conn->is_direct = reply->type != REDIS_REPLY_ERROR;
     if (reply->type == REDIS_REPLY_ERROR)
         pawli_conn_log(conn, PAWL_LOG_INFO, "CLIENT is refused: CLIENT LIST will not show a name");
     return 0;
 }
 
-/* Sets conn->run. Returns NULL after the last step. */
+/* Returns the handshake step at position @index, or NULL after the last one. AUTH, SELECT and
+ * CLIENT SETNAME come first, as far as they are needed. For one of the owner's steps, also sets
+ * conn->repetition. */
 static const struct pawli_handshake_step *handshake_step(struct pawli_conn *conn, size_t index)
 {
     static const struct pawli_handshake_step common[] = {
@@ -365,7 +378,8 @@ static bool awaits_earlier_replies(const struct pawli_conn *conn,
     return step->is_needed != NULL && conn->repetition == 0;
 }
 
-/* Sends the steps from conn->step on. */
+/* Sends the handshake commands from conn->step on. Stops before a conditional step, which has to
+ * wait for the earlier replies. */
 static int send_handshake(struct pawli_conn *conn)
 {
     const struct pawli_handshake_step *step;
@@ -400,12 +414,14 @@ static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
 
     if (conn->proxy_test == PAWLI_PING_SENT)
         return on_ping_reply(conn, reply);
-    /* A busy server, or a proxy, can take its time for each command of the handshake. */
+    /* Restart the timeout with each reply. A busy server or a proxy can be slow for every command
+     * of the handshake, and might never finish all of them within one timeout. */
     pawli_loop_timer_set(conn->config->loop, &conn->timer,
                          pawli_after_ns(pawli_dialer_reply_timeout_ms(&conn->dialer)));
     conn->proxy_test = PAWLI_PING_NONE;
     conn->n_silent_closes = 0;
-    /* These errors reject the connection itself, even in reply to an optional step. */
+    /* NOAUTH, DENIED and "max number of clients" mean that the server rejects the whole connection.
+     * So they fail the handshake even in reply to a step that ignores errors. */
     if (reply->type == REDIS_REPLY_ERROR) {
         if (pawli_redis_error_kind(reply->str) == PAWLI_ERROR_NOAUTH)
             return pawli_conn_rejected(conn, "no password was given", reply);
@@ -439,6 +455,8 @@ static bool is_open(const struct pawli_conn *conn)
     return conn->state == PAWLI_CONN_READY || conn->state == PAWLI_CONN_HANDSHAKE;
 }
 
+/* Checks that the first bytes from the server look like RESP, to give a clear message if the
+ * address has the wrong port. */
 static int check_first_bytes(struct pawli_conn *conn, const char *data, size_t len)
 {
     char text[PAWLI_PRINTABLE_LEN];
@@ -479,7 +497,8 @@ static int read_socket(struct pawli_conn *conn)
     ptrdiff_t n;
     int rc;
 
-    /* Polling is level-triggered, but it does not see bytes that OpenSSL has buffered. */
+    /* With TLS, keep reading until no data is left. poll() would report bytes that remain in the
+     * socket, but it cannot see those that OpenSSL has already buffered. */
     do {
         n = pawli_stream_read(&conn->stream, data, sizeof data);
         if (n <= 0)
@@ -515,7 +534,9 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
 
 static int start_handshake(struct pawli_conn *conn)
 {
-    /* A lone PING tells a proxy that rejects the handshake from one whose server is down. */
+    /* If the peer keeps closing the connection without a reply, send a single PING first, to find
+     * the right error message. A proxy that only rejects our handshake commands replies to the
+     * PING. A proxy whose server is down does not. */
     bool sends_ping = conn->ready_ns == 0 && conn->n_silent_closes >= SILENT_CLOSES_BEFORE_PING;
     int rc;
 
@@ -537,7 +558,8 @@ static int start_handshake(struct pawli_conn *conn)
     rc = sends_ping ? write_socket(conn) : send_handshake(conn);
     if (rc != PAWL_ECONNECT)
         return rc;
-    /* A server at maxclients sends an error and closes without reading. Prefer that error. */
+    /* The write has failed. A server that has reached maxclients sends an error and closes without
+     * reading, so try to read that error: it says more than the failed write. */
     rc = read_socket(conn);
     return rc < 0 ? rc : PAWL_ECONNECT;
 }
@@ -557,7 +579,8 @@ static void on_dialed(struct pawli_dialer *dialer, int code)
 
 /* ---- Deadlines and lifetime ---- */
 
-/* The deadline moves later with every reply, so the timer follows it only when it fires. */
+/* Sets the timer to the reply deadline. Nearly every reply moves that deadline later. To save work,
+ * the timer is not moved each time: it fires too early, and is then set again. */
 static void schedule_reply_timeout(struct pawli_conn *conn)
 {
     if (conn->reply_deadline_ns != PAWLI_NEVER)
@@ -591,7 +614,8 @@ static void on_timer(struct pawli_timer *timer)
 void pawli_conn_start(struct pawli_conn *conn)
 {
     if (conn->follows != NULL && conn->follows->state != PAWLI_CONN_READY) {
-        conn->state = PAWLI_CONN_DOWN; /* until the owner calls pawli_conn_retarget() */
+        /* The connection that this one follows is down. Stay down until pawli_conn_retarget(). */
+        conn->state = PAWLI_CONN_DOWN;
         return;
     }
     conn->state = PAWLI_CONN_DIALING;

@@ -2,7 +2,8 @@
 #ifndef PAWLI_REDIS_CONN_ERRORS_H
 #define PAWLI_REDIS_CONN_ERRORS_H
 
-/* Distinctions that nodes and topologies need and the public result codes do not make. */
+/* The kinds of error reply that nodes and topologies react to. The public result codes are too
+ * coarse for that: MOVED and LOADING, for example, are both PAWL_ENOTREADY. */
 enum pawli_redis_error_kind {
     PAWLI_ERROR_OTHER,
     PAWLI_ERROR_NOSCRIPT,
@@ -23,7 +24,8 @@ enum pawli_redis_error_kind pawli_redis_error_kind(const char *text);
  * PAWL_EPARTIAL, because the script may already have written. */
 int pawli_redis_error(const char *text);
 
-/* Returns the result code for an error that is known to precede any write. */
+/* Returns the result code for an error reply, if the caller knows that nothing was written before
+ * the error. Unlike pawli_redis_error(), it never returns PAWL_EPARTIAL. */
 int pawli_redis_caught_error(const char *text);
 
 /* Returns advice to append to the server's message, or "". */

@@ -1,3 +1,4 @@
+/* Queueing, batching and flow control of the commands on one connection. See pipeline.h. */
 #include "backend/redis/conn/pipeline.h"
 
 #include <stdbool.h>
@@ -22,9 +23,10 @@
 #define WINDOW_MAX 512
 /* The longest time that a working server is assumed to need for one call. */
 #define SLOWEST_CALL_MS 10
-/* Bounds the time for which one command blocks the server. */
+/* The most calls in one batch. This bounds the time for which one script blocks the server. */
 #define BATCH_MAX 32
-/* Batches fill up only with this many of their calls in flight, and only for a server this near. */
+/* A batch is delayed to let it grow only if the server is busy and nearby: at least BUSY_CALLS
+ * calls with prefers_full_batch are in flight, and a round trip has taken less than NEAR_RTT_NS. */
 #define BUSY_CALLS 8
 #define NEAR_RTT_NS PAWLI_NS_PER_MS
 
@@ -67,12 +69,13 @@ static void fail_outstanding(struct pawli_pipeline *pipeline)
 
     pipeline->n_in_flight = 0;
     pipeline->window = 0;
-    /* The server cannot have executed a command whose last byte was never written. */
+    /* The server cannot have executed a command that was not completely written to the socket, so
+     * such a call has definitely failed. For all other calls in flight, the outcome is unknown. */
     while ((call = call_of(pawli_list_pop(&pipeline->in_flight))) != NULL)
         pawli_pipeline_fail(call, call->effect_offset <= conn->n_written ? PAWL_EINDETERMINATE
                                                                          : PAWL_ECONNECT);
     if (conn->state != PAWLI_CONN_DOWN)
-        return; /* Queued calls wait for the immediate reconnect. */
+        return; /* a reconnect follows at once, and the queued calls wait for it */
     for (int priority = 0; priority < PAWLI_PRIORITIES; priority++)
         while ((call = call_of(pawli_list_pop(&pipeline->queued[priority]))) != NULL)
             pawli_pipeline_fail(call, conn->status);
@@ -87,7 +90,8 @@ static void update_deadline(struct pawli_pipeline *pipeline)
                                                  : call_of(pipeline->in_flight.next)->sent_ns);
 }
 
-/* Sends one command for a call and those in its batch. */
+/* Encodes one command for @call and the calls that are batched with it, and marks them as in
+ * flight. Fails all of them if the command cannot be encoded. */
 static void send_call(struct pawli_pipeline *pipeline, struct pawli_pipeline_call *call,
                       size_t batch_size)
 {
@@ -143,8 +147,10 @@ static void send_batch(struct pawli_pipeline *pipeline, struct pawli_list *queue
     send_call(pipeline, first, size);
 }
 
-/* Each higher priority may exceed the window by a further third, so that it need not wait for a
- * reply when lower priorities have filled the window. */
+/* Sends queued calls in the order of priority, as far as the window (the limit on calls in flight)
+ * allows. Each higher priority may exceed the window by a further third, so that a renewal need not
+ * wait when acquires have filled it. Without @with_batches, stops at the first call that can be
+ * batched. */
 static void send_queued(struct pawli_pipeline *pipeline, bool with_batches)
 {
     for (size_t priority = 0; priority < PAWLI_PRIORITIES && !pipeline->paused; priority++) {
@@ -175,8 +181,9 @@ void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipelin
     send_queued(pipeline, false);
 }
 
-/* Other calls, such as heartbeats, are still sent while a batch fills. If they counted, a steady
- * stream of them would hold back a lone reader without end. */
+/* Returns true if at least BUSY_CALLS calls with prefers_full_batch are in flight. Other calls,
+ * such as heartbeats, do not count, because they are still sent while a batch is delayed. A steady
+ * stream of them could otherwise delay a single acquire of a read lock forever. */
 static bool is_busy_with_batches(const struct pawli_pipeline *pipeline)
 {
     size_t n_calls = 0;
@@ -188,9 +195,10 @@ static bool is_busy_with_batches(const struct pawli_pipeline *pipeline)
     return false;
 }
 
-/* A busy server would not start on a small batch at once, so the batch can grow until replies
- * arrive. For a distant server, calls in flight do not show that it is busy, and the wait would
- * add a long round trip. */
+/* Returns true if the queued calls should wait, so that they form a larger batch. A busy server
+ * would not start on them at once anyway, so they can wait until replies arrive. This applies only
+ * to a nearby server. For a distant one, calls in flight do not show that it is busy, and waiting
+ * would add a long round trip. */
 static bool lets_batches_fill(const struct pawli_pipeline *pipeline)
 {
     size_t n_queued = 0;
@@ -244,7 +252,8 @@ int64_t pawli_pipeline_reply_time_ns(const struct pawli_pipeline *pipeline)
 
 /* ---- Connection events ---- */
 
-/* How many calls even the slowest server handles within the command timeout. */
+/* Returns a number of calls in flight that even the slowest working server can answer within the
+ * command timeout. */
 static size_t safe_window(const struct pawli_pipeline *pipeline)
 {
     int64_t n_calls = pipeline->conn.config->opts->command_timeout_ms / SLOWEST_CALL_MS;
@@ -252,12 +261,15 @@ static size_t safe_window(const struct pawli_pipeline *pipeline)
     return (size_t)MIN(MAX(n_calls, WINDOW_MIN), WINDOW_MAX);
 }
 
-/* A full window grows by one call with each reply. It exceeds the safe size only while the round
- * trip is below 1/8 of the timeout.
+/* Adjusts the window, the limit on calls in flight, after a reply.
  *
- * A round trip above 1/4 of the timeout sets the window to the safe size, from above or below. If
- * the server is slow, a larger window would cost the connection. If the network is slow, growing
- * step by step would take longer than the callers wait. */
+ * A full window grows by one call with each reply. It grows beyond safe_window() only while the
+ * round trip is below 1/8 of the command timeout.
+ *
+ * A round trip above 1/4 of the timeout sets the window to safe_window(), which can shrink or
+ * enlarge it. If the server is slow, a larger window would lead to a timeout and drop the
+ * connection. If the network is slow, growing one call at a time would take longer than the callers
+ * wait. */
 static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
 {
     const struct pawli_conn_config *config = pipeline->conn.config;
@@ -294,7 +306,8 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
     is_split = batch_size > 1 && reply->type != REDIS_REPLY_ERROR;
     if (is_split && (reply->type != REDIS_REPLY_ARRAY || reply->elements != batch_size))
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "malformed reply to a batch");
-    /* A callback that closes the connection fails the rest of the batch. */
+    /* Pass each call of the batch its reply. If a callback closes the connection, the remaining
+     * calls have already been failed and n_in_flight is 0, so the loop must stop. */
     for (size_t i = 0; i < batch_size && rc == 0 && pipeline->n_in_flight > 0; i++) {
         call = call_of(pawli_list_pop(&pipeline->in_flight));
         adapt_window(pipeline, call->sent_ns);
@@ -314,8 +327,9 @@ static void on_state(struct pawli_conn *conn, int code)
 
     if (code < 0)
         fail_outstanding(pipeline);
-    /* The owner resubmits failed renewals and releases here. Open the window afterwards, so that
-     * they precede the acquires that were queued during the reconnect. */
+    /* After a reconnect, the owner resubmits its failed renewals and releases from this callback.
+     * Sending resumes only afterwards, so that they go out before the acquires that were queued
+     * during the reconnect. */
     pipeline->on_state(pipeline, code);
     if (conn->state == PAWLI_CONN_READY) {
         pipeline->is_near = false;

@@ -1,5 +1,6 @@
-/* Pipelines arbitrary commands on one connection, with priorities and flow control. After a failure
- * it reports for each command whether the server may have executed it. Runs on the loop. */
+/* Pipelines arbitrary commands on one connection, with priorities and a limit on the number of
+ * commands in flight. If the connection fails, the pipeline reports for each command whether the
+ * server may have executed it. Runs on the event loop. */
 #ifndef PAWLI_REDIS_CONN_PIPELINE_H
 #define PAWLI_REDIS_CONN_PIPELINE_H
 
@@ -18,82 +19,105 @@
 /* Queued calls are sent in this order, and first in, first out within one priority. */
 enum pawli_priority {
     PAWLI_PRIORITY_RENEW,
-    PAWLI_PRIORITY_EXTEND,  /* also heartbeats: behind a burst of releases, handoffs would expire */
-    PAWLI_PRIORITY_RELEASE, /* before acquires: a client must not find its own released lock busy */
+    /* Also used for the heartbeats of waiters. If those queued behind a burst of releases, a lock
+     * that was handed to a waiter could expire before the waiter confirms it. */
+    PAWLI_PRIORITY_EXTEND,
+    /* Releases go before acquires, so that a client that releases a lock and acquires it again does
+     * not find it busy. */
+    PAWLI_PRIORITY_RELEASE,
     PAWLI_PRIORITY_OTHER,
     PAWLI_PRIORITIES
 };
 
-/* One command. The submitter sets the callbacks and keeps the memory until the call completes. */
+/* One command and its callbacks. The submitter sets the callbacks, and must keep the struct alive
+ * until on_reply or on_failure has been called. */
 struct pawli_pipeline_call {
-    /* Appends the command, just before it is sent. Returns 0 or an error for on_failure. */
+    /* Appends the command to @out, just before it is sent. Returns 0, or an error code that is then
+     * passed to on_failure. */
     int (*encode)(struct pawli_pipeline_call *call, struct pawli_buf *out);
-    /* Gets any reply, including errors. Returns 0, or pawli_conn_error() to drop the connection. */
+    /* Receives the reply, which may be an error reply. Returns 0, or the result of
+     * pawli_conn_error() to drop the connection. */
     int (*on_reply)(struct pawli_pipeline_call *call, const redisReply *reply);
-    /* PAWL_EINDETERMINATE: the command may have been executed. Any other code: it was not. */
+    /* Called if the call ends without a usable reply. With PAWL_EINDETERMINATE, the server may have
+     * executed the command. With any other code, it has not. */
     void (*on_failure)(struct pawli_pipeline_call *call, int code);
-    /* Consecutive calls of one loop turn share a command if this is equal and not 0. The first one
-     * encodes it. Each gets its element of the array reply, or the error of the whole command. */
+    /* Consecutive queued calls with the same nonzero batch_key are sent as one command, a batch.
+     * The first call encodes the whole batch. Each call receives its own element of the array
+     * reply, or the error if the whole command fails. */
     int64_t batch_key;
-    const char *batch_name; /* must be equal too; need not end with a NUL */
+    /* Calls are batched only if they also have the same batch_name. It need not end with a NUL. */
+    const char *batch_name;
     size_t batch_name_len;
-    bool prefers_full_batch; /* it costs the server much less in a large batch */
+    /* The call costs the server much less as part of a large batch, so the pipeline may delay it
+     * briefly while more calls arrive. */
+    bool prefers_full_batch;
 
     struct pawli_pipeline *pipeline;
     struct pawli_list link;
-    int64_t sent_ns;     /* taken before encode */
-    uint64_t end_offset; /* position in the stream after the command's last byte */
+    int64_t sent_ns;     /* send time, read just before encode() is called */
+    uint64_t end_offset; /* position in the connection's output after the command's last byte */
     int error;
     bool withdrawable;
-    /* Set by encode if it has put another command first. That command's reply is only stored in
-     * first_reply, as -1 unless it is an integer. */
+    /* encode() sets this if it has written an extra command, such as ASKING, before the main one.
+     * The extra command's reply does not go to on_reply. It is stored in first_reply, as -1 if it
+     * is not an integer. */
     bool two_commands;
     int64_t first_reply;
-    uint64_t effect_offset; /* the server can have executed nothing before it got this far */
-    struct pawli_pipeline_call *next_in_batch; /* set only during encode */
-    size_t batch_size;                         /* of the latest command; also set for encode */
+    /* The server can execute a part of this call only once the connection has written this many
+     * bytes. If the connection fails earlier, the call is known to have had no effect. */
+    uint64_t effect_offset;
+    /* Lets encode() walk the calls of its batch. NULL at all other times. */
+    struct pawli_pipeline_call *next_in_batch;
+    size_t batch_size; /* number of calls in this call's batch; already valid during encode() */
 };
 
 struct pawli_pipeline {
     struct pawli_conn conn;
-    /* Set by the owner. Like conn.on_state, which the pipeline uses itself. */
+    /* Set by the owner. Called with 0 when the connection is ready, or with an error when it fails.
+     * The owner must not set conn.on_state, which the pipeline uses itself. */
     void (*on_state)(struct pawli_pipeline *pipeline, int code);
 
     struct pawli_list queued[PAWLI_PRIORITIES];
     struct pawli_list in_flight;
-    struct pawli_list failed; /* reported when failure_timer fires */
+    struct pawli_list failed; /* calls whose on_failure is called when failure_timer fires */
     struct pawli_timer failure_timer;
     size_t n_in_flight;
-    size_t window; /* limit of n_in_flight; 0 while disconnected */
+    /* How many calls of the lowest priority may be in flight; 0 while disconnected. */
+    size_t window;
     bool paused;
-    bool is_near;          /* this connection has had a short round trip */
-    int64_t round_trip_ns; /* of the last reply */
+    bool is_near; /* the server is nearby: a round trip on this connection took less than 1 ms */
+    int64_t round_trip_ns; /* how long the most recent reply took */
 };
 
-/* @pipeline must be zeroed. Start it through its conn. */
+/* Initializes @pipeline, which must be zeroed. To connect, pass its conn to pawli_conn_start(). */
 void pawli_pipeline_init(struct pawli_pipeline *pipeline, struct pawli_conn_config *config,
                          const struct pawli_endpoint *endpoint);
-/* Fails all outstanding calls before it returns. */
+/* Closes the connection. Calls on_failure for every outstanding call before it returns. */
 void pawli_pipeline_destroy(struct pawli_pipeline *pipeline);
 
-/* Queues a call. It waits for a running connection attempt, but fails between attempts. Exactly one
- * of on_reply and on_failure follows, never from inside this function. */
+/* Queues a call. If a connection attempt is running, the call waits for its outcome. If the
+ * connection is down and waiting to retry, the call fails. Exactly one of on_reply and on_failure
+ * is called later, never from inside this function. */
 void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipeline_call *call,
                            enum pawli_priority priority);
-/* While the pipeline is held, calls stay queued. */
+/* Pauses or resumes sending. While the pipeline is paused, submitted calls stay queued. */
 void pawli_pipeline_set_paused(struct pawli_pipeline *pipeline, bool paused);
-/* Writes the commands of this loop turn. While a nearby server is busy, calls that prefer a full
- * batch can stay queued until a later turn. */
+/* Writes the commands that were submitted in this loop iteration. While a nearby server is busy,
+ * calls with prefers_full_batch can stay queued until a later iteration, to form a larger batch. */
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline);
-/* Cancels a call without a callback. Returns false if the server may have received it. */
+/* Cancels a call that has not been sent, without calling its callbacks. Returns false, and changes
+ * nothing, if the server may already have received it. */
 bool pawli_pipeline_withdraw(struct pawli_pipeline_call *call);
 
-/* For on_reply: sends the call again, ahead of all queued calls. */
+/* Sends the call at once, ahead of all queued calls and even if the pipeline is paused. on_reply
+ * uses this to repeat a command. */
 void pawli_pipeline_resend(struct pawli_pipeline_call *call);
-/* For on_reply: passes the call to on_failure in the next loop iteration. */
+/* Fails a call that is neither queued nor in flight, for example from its on_reply. on_failure is
+ * called with @code in the next loop iteration. */
 void pawli_pipeline_fail(struct pawli_pipeline_call *call, int code);
 
-/* The last round trip, or the age of the oldest call in flight if that is longer. */
+/* Estimates how long the server takes to reply. Returns the last round-trip time, or the age of the
+ * oldest call in flight if that is longer. */
 int64_t pawli_pipeline_reply_time_ns(const struct pawli_pipeline *pipeline);
 
 #endif

@@ -1,4 +1,5 @@
-/* See resp.h. Commands are encoded here because hiredis 0.14 limits lengths to int. */
+/* Encodes RESP commands and parses replies. hiredis is used only for parsing, because its encoder
+ * in version 0.14 limits lengths to an int. */
 #include "backend/redis/conn/resp.h"
 
 #include <stdbool.h>
@@ -15,13 +16,14 @@
 
 #define HEADER_MAX (PAWLI_DECIMAL_SIZE + 2) /* type byte, number, CR, LF */
 
-/* Limits of one reply. The scripts' replies stay below 100 kB. */
+/* Limits on a single reply, so that a faulty server cannot exhaust the client's memory. The replies
+ * of pawl's scripts stay below 100 kB. */
 #define REPLY_BYTES_MAX ((size_t)1024 * 1024)
 #define REPLY_ELEMENTS_MAX (REPLY_BYTES_MAX / 4)
 #define REPLY_DEPTH_MAX 7
 
-/* Appends a header line, and space for @len bytes. Returns that space, or NULL if this or an
- * earlier allocation has failed. */
+/* Appends a RESP header line such as "$5\r\n", followed by room for @len bytes. Returns a pointer
+ * to that room, or NULL if this or an earlier allocation has failed. */
 static char *append_header(struct pawli_command *cmd, char type, size_t number, size_t len)
 {
     char *start = cmd->rc < 0 ? NULL : pawli_buf_reserve(cmd->buf, HEADER_MAX + len);
@@ -32,7 +34,7 @@ static char *append_header(struct pawli_command *cmd, char type, size_t number, 
         return NULL;
     }
     *space++ = type;
-    if (number < 100) { /* nearly every header */
+    if (number < 100) { /* fast path: nearly all lengths and counts have one or two digits */
         if (number >= 10)
             *space++ = (char)('0' + number / 10);
         *space++ = (char)('0' + number % 10);
@@ -110,8 +112,9 @@ typedef size_t array_len;
 typedef int array_len;
 #endif
 
-/* A few bytes can declare very long or deep arrays. hiredis would allocate them, and free them
- * recursively. NULL makes it fail. */
+/* Creates an array for hiredis, or returns NULL to fail the parse if the reply is too large. With a
+ * few bytes, a hostile server can declare a very long or deeply nested array. hiredis would
+ * allocate all of it, and could overflow the stack when it frees the reply recursively. */
 static void *create_bounded_array(const redisReadTask *task, array_len len)
 {
     struct pawli_replies *replies = task->privdata;

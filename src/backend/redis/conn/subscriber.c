@@ -1,3 +1,4 @@
+/* Dispatches Pub/Sub messages, and checks the connection with PING. See subscriber.h. */
 #include "backend/redis/conn/subscriber.h"
 
 #include <stdbool.h>
@@ -21,7 +22,8 @@ void pawli_subscriber_send(struct pawli_subscriber *subscriber, const char *comm
 
     if (conn->state != PAWLI_CONN_READY)
         return;
-    /* If memory runs out, the missing reply causes a reconnect. */
+    /* An allocation failure needs no handling here: the command is then not sent, its reply times
+     * out, and the connection is opened again. */
     (void)pawli_command_append(&conn->out, channel != NULL ? 2 : 1, argv);
     if (conn->reply_deadline_ns == PAWLI_NEVER)
         pawli_conn_expect_reply(conn, pawli_boot_ns());
@@ -34,7 +36,7 @@ void pawli_subscriber_check(struct pawli_subscriber *subscriber)
         pawli_subscriber_send(subscriber, "PING", NULL);
 }
 
-/* Tests for an array [type, channel, value]. */
+/* Returns true if @reply is a Pub/Sub event of the given @type: an array [type, channel, value]. */
 static bool is_event(const redisReply *reply, const char *type)
 {
     return reply->elements == 3 && pawli_reply_has(reply, 0, REDIS_REPLY_STRING) &&

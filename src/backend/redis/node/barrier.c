@@ -1,3 +1,4 @@
+/* Waits for replicas to acknowledge the writes of lock requests. See barrier.h. */
 #include "backend/redis/node/barrier.h"
 
 #include <stdbool.h>
@@ -24,8 +25,9 @@
 #include "util/list.h"
 #include "util/printable.h"
 
-/* A request fails after this time, unless its caller gives up first. With more lag than half of its
- * lease, a lock cannot be kept anyway. */
+/* A request fails if the replicas have not acknowledged it after this time, which is half of the
+ * default lease. If replication lags by more than half of its lease, a lock cannot be kept
+ * anyway. */
 #define MAX_LAG_MS 15000
 
 /* ---- Delayed requests ---- */
@@ -73,7 +75,9 @@ static int64_t oldest_age_ms(const struct pawli_list *batch)
     return (pawli_boot_ns() - first_request(batch)->sent_ns) / PAWLI_NS_PER_MS;
 }
 
-/* model: failover/acknowledge */
+/* Completes the requests in @batch whose writes lie at or before @offset, the replication offset
+ * that enough replicas have acknowledged.
+ * model: failover/acknowledge */
 static void complete_up_to(struct pawli_list *batch, int64_t offset)
 {
     while (!pawli_list_empty(batch) && first_request(batch)->replication_offset <= offset) {
@@ -116,8 +120,8 @@ static int send_write(struct pawli_barrier *barrier, uint16_t slot)
                            PAWLI_DECIMAL(barrier->cluster ? PAWLI_BARRIER_OTHER_SLOTS : 0),
                            PAWLI_DECIMAL(barrier->acks) };
 
-    /* The write needs any slot of this node, and a new shard may have only the one that it is
-     * importing. That slot accepts writes only after ASKING. */
+    /* In a cluster, the dummy write can use any hash slot of this node. But a new shard may have
+     * only the slot that it is still importing, and that slot accepts writes only after ASKING. */
     barrier->step = barrier->cluster ? PAWLI_BARRIER_ASKING : PAWLI_BARRIER_WRITE;
     if (barrier->cluster && pawli_command_append(out, 1, (const char *[]){ "ASKING" }) < 0)
         return PAWL_ENOMEM;
@@ -129,7 +133,8 @@ static void reconnect(struct pawli_conn *conn)
     pawli_conn_retarget(conn, &conn->dialer.endpoint);
 }
 
-/* Fails all delayed requests, and verifies the role and the replication ID again. */
+/* Reconnects the command pipeline. That fails all requests that wait for replicas, and the new
+ * connection reads the server's role and replication ID again. */
 static void reconnect_commands(struct pawli_barrier *barrier)
 {
     if (barrier->commands->conn.state == PAWLI_CONN_READY)
@@ -140,7 +145,8 @@ void pawli_barrier_flush(struct pawli_barrier *barrier)
 {
     if (barrier->step == PAWLI_BARRIER_IDLE && pawli_conn_needs_auth(&barrier->conn)) {
         barrier->step = PAWLI_BARRIER_AUTH;
-        /* If memory runs out, the missing reply causes a reconnect. */
+        /* An allocation failure needs no handling here: the command is then not sent, its reply
+         * times out, and the connection is opened again. */
         (void)pawli_conn_encode_auth(&barrier->conn);
         pawli_conn_expect_reply(&barrier->conn, pawli_boot_ns());
     }
@@ -221,12 +227,13 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
         return 0;
     }
     if (barrier->step == PAWLI_BARRIER_ASKING) {
-        barrier->step = PAWLI_BARRIER_WRITE; /* if a refusal matters, the write fails too */
+        /* Ignore the reply to ASKING. If it was needed and refused, the write after it fails. */
+        barrier->step = PAWLI_BARRIER_WRITE;
         return 0;
     }
-    /* A retried acquire that finds its own grant writes nothing, so it succeeds on a demoted
-     * server. Only this connection then sees READONLY, and must make the other one find the new
-     * primary. */
+    /* The server has been demoted, so make the command pipeline look for the new primary. That
+     * pipeline may never see READONLY itself: a retried acquire that finds its own grant writes
+     * nothing, and so succeeds on a replica. */
     if (reply->type == REDIS_REPLY_ERROR &&
         pawli_redis_error_kind(reply->str) == PAWLI_ERROR_REPLICA)
         reconnect_commands(barrier);
@@ -271,7 +278,8 @@ static int check_permitted(struct pawli_conn *conn, const redisReply *reply)
     return strstr(reply->str, "unknown command") != NULL ? PAWL_ENOPERM : code;
 }
 
-/* Some proxies reply to WAIT with the number that was requested. Redis replies with a count. */
+/* Sends WAIT for -1 replicas, to detect a proxy that fakes WAIT. Such a proxy echoes the requested
+ * number, whereas Redis replies with a real count, which is never negative. */
 static int encode_echo_probe(struct pawli_conn *conn)
 {
     return pawli_command_append(&conn->out, 3, (const char *[]){ "WAIT", "-1", "1" });
@@ -312,7 +320,8 @@ static int on_replid_reply(struct pawli_pipeline_call *call, const redisReply *r
     return 0;
 }
 
-/* Without a replication ID, the next batch fails and reconnects. */
+/* Clears the replication ID if it could not be read. The next dummy write then finds a different
+ * ID, which fails its requests and reconnects the command pipeline. */
 static void on_replid_failure(struct pawli_pipeline_call *call, int code)
 {
     (void)code;
@@ -330,7 +339,8 @@ void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster, int64_t ac
         return;
     reconnect(&barrier->conn);
     barrier->detail[0] = '\0';
-    pawli_pipeline_resend(&barrier->replid_call); /* ahead of the queued requests */
+    /* Bypass the queue: the replication ID must be read before any lock request runs. */
+    pawli_pipeline_resend(&barrier->replid_call);
 }
 
 void pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *commands)

@@ -1,3 +1,5 @@
+/* Sends lock requests to one primary, checks and retries them, and keeps the Pub/Sub subscription
+ * on the same server. See node.h. */
 #include "backend/redis/node/node.h"
 
 #include <stdbool.h>
@@ -32,25 +34,31 @@
 #include "util/list.h"
 #include "util/random.h"
 
-/* Added to the deadline that the acquire script checks, for errors of the clock estimate. */
+/* The acquire script rejects a request that arrives after its deadline. This slack is added to the
+ * deadline, because the client's estimate of the server's clock is not exact. */
 #define DEADLINE_SLACK_MS 100
 
-/* The wait queue's fixed timeouts have room for a round trip of this length. */
+/* The fixed timeouts of the wait queue allow for a round trip of this length. A longer one is
+ * reported to the scripts, so that they do not drop a slow client's waiters as dead. */
 #define NORMAL_LATENCY_US 250000
 
-/* Bounds the memory that one client uses on a node. Further slots are notified by PUBLISH. */
+/* The most sharded Pub/Sub channels that one client subscribes to on one node, to bound the
+ * server's memory. Waiters in further hash slots are notified with plain PUBLISH. */
 #define MAX_SHARD_CHANNELS 1024
 
-/* Differs from every lease, which is the batch key of an acquire. */
+/* The batch key of all releases. An acquire uses its lease in ms as its batch key, so a negative
+ * value keeps releases and acquires out of the same batch. */
 #define RELEASE_BATCH_KEY (-1)
 
-/* Reasons to send a request again. Each applies at most once. */
+/* Bits of req->resent: the reasons for which a request has been sent again. Each reason is used at
+ * most once per request, so that resending cannot loop. */
 #define RESENT_NOSCRIPT 1u
 #define RESENT_DEADLINE 2u
 #define RESENT_REORDERED 4u
 #define RESENT_AFTER_EVAL 8u
 #define RESENT_ALONE 16u
-/* A release can be resent as a script, and then for NOSCRIPT. */
+/* An acquire can overtake the same release twice, because a release can be resent twice: as a
+ * script after its HDEL was not enough, and again after NOSCRIPT. */
 #define RESENT_REORDERED_AGAIN 32u
 
 static const char recovery_behind_proxy[] = N_(
@@ -63,8 +71,9 @@ static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sen
 {
     int64_t jump_ms = pawli_server_clock_observe(&node->clock, server_us, sent_ns, pawli_boot_ns());
 
-    /* Each shard has its own clock. If a difference between two counted as a jump, it would renew
-     * all leases, and their replies would show the next jump. */
+    /* Ignore clock jumps behind a sharding proxy, where each shard has its own clock. A jump makes
+     * the client renew all leases. The replies from different shards would then look like the next
+     * jump, and the renewals would never end. */
     if (jump_ms == 0 || node->server.is_sharded)
         return;
     pawli_conn_log(&node->pipeline.conn, PAWL_LOG_WARN,
@@ -76,7 +85,7 @@ static void observe_time(struct pawli_node *node, int64_t server_us, int64_t sen
         node->events.clock_jump(node->events.arg, jump_ms);
 }
 
-/* ---- The tenure ---- */
+/* ---- The tenure: the time in which this server is trusted as the primary ---- */
 
 void pawli_node_confirm(struct pawli_node *node, struct pawli_instant proof, int64_t duration_ns)
 {
@@ -84,8 +93,9 @@ void pawli_node_confirm(struct pawli_node *node, struct pawli_instant proof, int
     node->tenure.until_real_ns = proof.real_ns + duration_ns;
 }
 
-/* A proxy may refuse INFO, and still run the probe scripts that read it. Where INFO is denied
- * altogether, the scripts refuse to work with a recovery period, so no proof is needed. */
+/* The server's run id comes from INFO, or from a script that calls INFO if a proxy refuses the
+ * plain command. If neither works, any @run_id matches. That is safe, because without INFO the
+ * scripts refuse to work with a recovery period, which is what relies on this check. */
 bool pawli_node_may_be_process(const struct pawli_node *node, const char *run_id)
 {
     const struct pawli_preflight *server = &node->server;
@@ -95,7 +105,9 @@ bool pawli_node_may_be_process(const struct pawli_node *node, const char *run_id
     return run_id[0] == '\0' || own_id[0] == '\0' || strcmp(run_id, own_id) == 0;
 }
 
-/* model: failover/confirmed, trust/confirmed */
+/* The confirmation must be unexpired on both clocks. The monotonic clock may stand still while a
+ * virtual machine is frozen, and only the wall clock then shows the pause.
+ * model: failover/confirmed, trust/confirmed */
 bool pawli_node_is_confirmed(const struct pawli_node *node)
 {
     const struct pawli_tenure *tenure = &node->tenure;
@@ -105,8 +117,13 @@ bool pawli_node_is_confirmed(const struct pawli_node *node)
             pawli_node_may_be_process(node, tenure->run_id));
 }
 
-/* A release grants nothing, but its script can start a recovery. On a process that the sentinels
- * have not named yet, that start would be too early: other clients may still use the previous one.
+/* Returns true if @req may be sent now. A request that can grant a lock needs a server that is
+ * confirmed as the primary.
+ *
+ * A release needs no current confirmation, but its script can start the server's recovery period.
+ * On Sentinel, it must therefore not reach a process that the sentinels have not named yet. Other
+ * clients may still get leases from the previous process, and the recovery would end before those
+ * expire.
  * model: trust/start */
 static bool may_send(const struct pawli_node *node, const struct pawli_request *req)
 {
@@ -120,9 +137,10 @@ static bool may_send(const struct pawli_node *node, const struct pawli_request *
            (tenure->until_ns != 0 && pawli_node_may_be_process(node, tenure->run_id));
 }
 
-/* ---- Options that a proxy defeats ---- */
+/* ---- URL parameters that cannot work behind a sharding proxy ---- */
 
-/* Each shard needs its own marker. The scripts can find a place for it only in a real cluster. */
+/* recovery_period needs a marker key on every shard, to detect that the shard has lost data. Only
+ * in a real Redis Cluster can a script find a key name that belongs to its own shard. */
 const char *pawli_node_recovery_obstacle(const struct pawli_node *node)
 {
     if (!node->config->is_cluster)
@@ -141,7 +159,8 @@ const char *pawli_node_acks_obstacle(const struct pawli_node *node)
     return NULL;
 }
 
-/* Explains why a request cannot have the protection that the URL asks for, or returns NULL. */
+/* Returns a message if the URL asks for recovery_period or replica_acks but this node cannot
+ * provide it for @req. Otherwise returns NULL. */
 static const char *find_obstacle(const struct pawli_node *node, const struct pawli_request *req)
 {
     if (req->recovery != NULL && pawli_node_recovery_obstacle(node) != NULL)
@@ -149,13 +168,17 @@ static const char *find_obstacle(const struct pawli_node *node, const struct paw
     return node->config->replica_acks > 0 ? pawli_node_acks_obstacle(node) : NULL;
 }
 
-/* A proxy can appear while locks are held. Their holders may finish, but no new work may start
- * unprotected. Returns false if the request must be refused. */
+/* Handles a request on a node where recovery_period or replica_acks cannot work, as when a sharding
+ * proxy has appeared while locks are held. Holders may still renew and release, so that their work
+ * can finish. New grants would lack the protection, so for those it returns false: the request must
+ * be refused. */
 static bool adapt_to_obstacle(const struct pawli_node *node, struct pawli_request *req)
 {
     if (pawli_request_may_grant(req) && req->op != PAWLI_OP_RENEW && req->op != PAWLI_OP_EXTEND)
         return false;
-    req->subscriber = NULL; /* so that the reply to a release hands the lock to nobody */
+    /* Without a subscriber, the reply to a release cannot grant the lock to a waiter of this
+     * client. */
+    req->subscriber = NULL;
     if (pawli_node_recovery_obstacle(node) != NULL)
         req->recovery = NULL;
     return true;
@@ -163,7 +186,8 @@ static bool adapt_to_obstacle(const struct pawli_node *node, struct pawli_reques
 
 /* ---- Requests ---- */
 
-/* The lease that the application chose in this request, or 0. */
+/* Returns the lease that the application asked for in an acquire or an extension. Returns 0 for
+ * other requests. */
 static int64_t chosen_lease_ms(const struct pawli_request *req)
 {
     if (req->op == PAWLI_OP_EXTEND)
@@ -184,8 +208,9 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     call->two_commands = req->routing.asking || pawli_request_is_plain_release(req);
     if (!may_send(node, req))
         return node->tenure.error;
-    /* A client without recovery_period learns the store's period in the handshake, and this request
-     * may have been submitted before that. So the period is read only now. */
+    /* Decide only at send time whether the request uses a recovery period. A client without
+     * recovery_period in its URL learns the store's period in the handshake, and the request may
+     * have been submitted before that. */
     if (req->recovery != NULL && req->recovery->period_ms == 0)
         req->recovery = NULL;
     if (find_obstacle(node, req) != NULL && !adapt_to_obstacle(node, req))
@@ -196,8 +221,9 @@ static int encode_request(struct pawli_pipeline_call *call, struct pawli_buf *ou
     times.tenure = &node->tenure;
     times.not_after_us = pawli_server_clock_us(
         &node->clock, call->sent_ns, node->config->opts->command_timeout_ms + DEADLINE_SLACK_MS);
-    /* An earlier attempt may have been sent with a larger estimate of the clock offset, and so with
-     * a later deadline than this request. A tombstone must outlast that attempt. */
+    /* A tombstone makes the server reject a canceled acquire that arrives late, so it must last
+     * until that acquire's deadline. Use the highest deadline sent so far: the estimate of the
+     * server's clock changes, so an earlier request can have a later deadline than this one. */
     node->max_deadline_us = MAX(node->max_deadline_us, times.not_after_us);
     times.tombstone_us = node->max_deadline_us;
     if (req->deadline_ns != 0 && pawli_node_server_us(node, req->deadline_ns) < times.not_after_us)
@@ -238,6 +264,7 @@ static void on_request_failure(struct pawli_pipeline_call *call, int code)
     complete_request(req, pawli_node_detail(node));
 }
 
+/* Sends @req again, unless it has already been resent for @reason. Returns whether it was sent. */
 static bool resend_once(struct pawli_request *req, unsigned reason)
 {
     if ((req->resent & reason) != 0)
@@ -248,8 +275,11 @@ static bool resend_once(struct pawli_request *req, unsigned reason)
     return true;
 }
 
-/* After a restart, every request in flight gets NOSCRIPT. Only the first resends the script's text,
- * which is a hundred times the size of a request. */
+/* Resends a request that got NOSCRIPT. Returns false if it has used up its retries.
+ *
+ * After a server restart, every request in flight gets NOSCRIPT. Only the first one is resent with
+ * the script's text, which is a hundred times the size of a request. The others use EVALSHA
+ * again. */
 static bool resend_after_noscript(struct pawli_node *node, struct pawli_request *req)
 {
     if (req->call.end_offset < node->eval_offsets[req->op] && resend_once(req, RESENT_AFTER_EVAL))
@@ -260,9 +290,11 @@ static bool resend_after_noscript(struct pawli_node *node, struct pawli_request 
     return true;
 }
 
-/* Redis rejects a whole batch if, for example, the ACL forbids one of its keys. So each request is
- * sent again by itself. If the script was aborted, it may have served some of them first. Their
- * callers must know that, so they get the error and retry by themselves. */
+/* Resends a request by itself after its whole batch has failed, and returns whether it did so.
+ * Redis rejects a whole batch if, for example, the ACL forbids just one of its keys.
+ *
+ * A script that was aborted midway may already have served some requests. Their callers must know
+ * that, so in that case they get the error and do their own retry. */
 static bool resend_alone(struct pawli_request *req, int code)
 {
     return req->call.batch_size > 1 && pawl_result_class(code) != PAWL_CLASS_INDETERMINATE &&
@@ -276,7 +308,8 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
     enum pawli_error_action action = PAWLI_ACTION_RECONNECT;
     int code = kind == PAWLI_ERROR_REPLICA ? PAWL_EREADONLY : req->reply.code;
 
-    /* A proxy has its own words for a shard that did not reply, so the script may have run. */
+    /* An unknown error from a sharding proxy may be its way of saying that a shard did not reply.
+     * The script may then have run, so report the outcome as unknown. */
     if (node->server.is_sharded && code == PAWL_ESERVER && kind == PAWLI_ERROR_OTHER &&
         req->server_us == 0)
         code = req->reply.code = PAWL_EINDETERMINATE;
@@ -301,14 +334,17 @@ static int on_server_error(struct pawli_node *node, struct pawli_request *req, c
                : 0;
 }
 
-/* A resent release runs after the acquires already in flight, so these may find the client's own
- * released lock busy. Keys are not compared, because that search would be quadratic. */
+/* Returns true if @req may have found its lock busy only because it ran before one of this client's
+ * releases. That happens if the release had to be resent, which puts it behind the acquires in
+ * flight. Lock names are not compared, because that search would take quadratic time. */
 static bool overtook_release(const struct pawli_node *node, const struct pawli_request *req)
 {
     return req->reply.code == PAWL_EBUSY && req->call.end_offset < node->resent_release_offset;
 }
 
-/* Until the recovery of a cluster node has started, the script itself replies TRYAGAIN. */
+/* Returns true if the server refused @req because of a recovery period, in which it grants no
+ * locks. On a cluster node whose recovery is due but has not started, the script replies TRYAGAIN.
+ * Unlike the TRYAGAIN of Redis itself, that reply includes the server's time. */
 static bool was_refused_by_recovery(const struct pawli_request *req)
 {
     const char *error = req->reply.server_error;
@@ -318,9 +354,10 @@ static bool was_refused_by_recovery(const struct pawli_request *req)
             pawli_redis_error_kind(error) == PAWLI_ERROR_TRYAGAIN);
 }
 
-/* A proxy that the handshake has not recognized may keep the subscription to itself, or put it on
- * another server. Each handoff would then drop this client's waiters as dead. If the subscriber has
- * only lost its connection, the polling ends when it has subscribed again. */
+/* Makes the waiters poll if a script reports that it cannot see this client's subscription. An
+ * undetected proxy may handle SUBSCRIBE itself, or send it to another server. Each release would
+ * then drop this client's waiters as dead. If the Pub/Sub connection was merely lost, the polling
+ * ends once it has subscribed again. */
 static void poll_if_subscription_is_unseen(struct pawli_node *node, const struct pawli_request *req)
 {
     if (!req->reply.is_unsubscribed || node->subscription != PAWLI_SUBSCRIPTION_ACTIVE ||
@@ -350,15 +387,17 @@ static int on_script_reply(struct pawli_node *node, struct pawli_request *req,
     if (req->reply.server_error != NULL)
         return on_server_error(node, req, detail);
     poll_if_subscription_is_unseen(node, req);
-    /* After a step of the server's clock, a request can be late only by the old estimate of that
-     * clock. This reply has corrected the estimate, so a second try can succeed. */
+    /* The script found that the request's deadline had passed. The cause may be a jump of the
+     * server's clock, since the deadline came from the old estimate of that clock. This reply has
+     * corrected the estimate, so a second try can succeed. */
     if (req->reply.code == PAWL_EDEADLINE && resend_once(req, RESENT_DEADLINE))
         return 0;
     if (overtook_release(node, req) &&
         (resend_once(req, RESENT_REORDERED) || resend_once(req, RESENT_REORDERED_AGAIN)))
         return 0;
-    /* The tenure may have ended while this reply was on its way. Another server may be the primary
-     * by now, so a grant in the reply does not count. */
+    /* The server's confirmation as the primary may have expired while this reply was on its way.
+     * Another server may be granting the same lock by now, so a grant in the reply must not be
+     * used. */
     if (!pawli_node_is_confirmed(node))
         req->reply.handoff.token = 0;
     if (pawli_request_needs_acks(req) && !pawli_node_is_confirmed(node))
@@ -381,8 +420,9 @@ static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *
     } else if (pawli_plain_release_decode(req, call->first_reply, reply)) {
         complete_request(req, "");
     } else {
-        /* The hold was not plain, or somebody waits, or a command failed. The script handles all
-         * three: it meets an error such as a cluster's redirect again. */
+        /* The fast release with HDEL was not enough: the lock record has another form, a waiter is
+         * queued, or a command failed. Resend the release as a script, which covers all three
+         * cases. An error such as a cluster's redirect then recurs, and is handled as usual. */
         pawli_pipeline_resend(call);
         if (!req->release.removed)
             node->resent_release_offset = call->end_offset;
@@ -390,8 +430,9 @@ static int on_request_reply(struct pawli_pipeline_call *call, const redisReply *
     return 0;
 }
 
-/* The requests of a batch share all arguments but the hold, so these must have their usual values.
- * An exclusive lock has no other holders whose releases could share a write. */
+/* Returns true if @req may share one script call with other requests. A batch has only one set of
+ * optional arguments, so only requests with the default values qualify. The release of an exclusive
+ * lock is never batched: releases are batched per lock, and that lock has no other holder. */
 static bool can_batch(const struct pawli_request *req)
 {
     if (req->routing.asking || req->routing.lock_key_only)
@@ -403,8 +444,9 @@ static bool can_batch(const struct pawli_request *req)
            req->release.min_hold_ms == 0;
 }
 
-/* The acquires of a batch share the check of the lease. Releases share their lock, and so do
- * acquires if the server enforces hash slots. */
+/* Sets the fields that decide which requests the pipeline may batch with @req. Acquires must have
+ * the same lease, because it is checked once per batch. Releases must be for the same lock. If the
+ * server enforces hash slots, acquires must also be for the same lock. */
 static void choose_batch(const struct pawli_node *node, struct pawli_request *req)
 {
     struct pawli_pipeline_call *call = &req->call;
@@ -449,7 +491,8 @@ bool pawli_request_withdraw(struct pawli_request *req)
 
 static void set_subscription(struct pawli_node *node, enum pawli_subscription subscription)
 {
-    /* A subscription is on one shard. The scripts on the others would take this client for dead. */
+    /* Behind a sharding proxy, waiters always poll. A subscription would exist on only one shard,
+     * and the scripts on the other shards would drop this client's waiters as dead. */
     if (node->server.is_sharded)
         subscription = PAWLI_SUBSCRIPTION_POLLING;
     if (node->subscription == subscription)
@@ -495,10 +538,12 @@ static int on_subscriber_error(struct pawli_subscriber *subscriber, const redisR
     struct pawli_conn *conn = &subscriber->conn;
     int code = pawli_conn_rejected(conn, "SUBSCRIBE is not permitted", reply);
 
-    /* A refused PING or SSUBSCRIBE does no harm: notifications work without them. */
+    /* If no SUBSCRIBE is pending, the error is the reply to a PING or an SSUBSCRIBE. Ignore it:
+     * notifications work without those commands. */
     if (node->subscription != PAWLI_SUBSCRIPTION_PENDING)
         return 0;
-    /* Proxies without pub/sub use their own error texts, which map to PAWL_ESERVER. */
+    /* Fall back to polling only if SUBSCRIBE is denied (PAWL_ENOPERM), or if a proxy without
+     * Pub/Sub has sent its own error text (PAWL_ESERVER). Any other error drops the connection. */
     if (code != PAWL_ENOPERM && code != PAWL_ESERVER)
         return code;
     pawli_conn_log(conn, PAWL_LOG_WARN, "%s; waiters will poll", conn->reason);
@@ -506,8 +551,10 @@ static int on_subscriber_error(struct pawli_subscriber *subscriber, const redisR
     return 0;
 }
 
-/* After a failover the old primary may stay reachable, but grants are published on the new one.
- * A subscribed connection cannot send AUTH, so it also reconnects to use a new password. */
+/* Reconnects the Pub/Sub connection unless it is known to be on the same server as the command
+ * connection. After a failover, the old primary may stay reachable, but grants are published on the
+ * new one. It also reconnects after a password change, because a subscribed connection cannot send
+ * AUTH. */
 static void move_subscriber(struct pawli_node *node)
 {
     const char *run_id = node->server.run_id;
@@ -555,9 +602,9 @@ bool pawli_node_is_subscribed(const struct pawli_node *node)
            node->subscription == PAWLI_SUBSCRIPTION_POLLING;
 }
 
-/* PUBLISH goes to every node of a cluster, and SPUBLISH only to one shard. The scripts use the
- * shard channel only while it has a subscriber, so it does no harm if this fails or the server ends
- * it. */
+/* Sharded Pub/Sub is only an optimization: PUBLISH goes to every node of a cluster, and SPUBLISH to
+ * just one shard. The scripts fall back to PUBLISH if the shard channel has no subscriber, so it
+ * does no harm if this subscription fails or the server ends it. */
 void pawli_node_subscribe_to_slot(struct pawli_node *node, uint16_t slot)
 {
     char channel[PAWL_NAME_MAX + sizeof "{abcd}"];
@@ -572,7 +619,7 @@ void pawli_node_subscribe_to_slot(struct pawli_node *node, uint16_t slot)
     pawli_subscriber_send(&node->subscriber, "SSUBSCRIBE", channel);
 }
 
-/* ---- Authenticating again ---- */
+/* ---- Sending AUTH again after the password has changed ---- */
 
 static int encode_auth(struct pawli_pipeline_call *call, struct pawli_buf *out)
 {
@@ -598,7 +645,8 @@ static void on_auth_failure(struct pawli_pipeline_call *call, int code)
 
 /* ---- Lifetime and status ---- */
 
-/* Requests that the recovery has refused need not wait for their next retry. */
+/* Called when the server's recovery period has ended early. Reports the node as usable, so that the
+ * requests that were refused during the recovery retry at once. */
 static void on_recovered(struct pawli_switchover *switchover)
 {
     struct pawli_node *node = PAWLI_CONTAINER(switchover, struct pawli_node, switchover);

@@ -1,3 +1,5 @@
+/* Checks a server's role, version, settings and permissions during the handshake, and detects
+ * proxies. See preflight.h. */
 #include "backend/redis/node/preflight.h"
 
 #include <stdbool.h>
@@ -17,7 +19,7 @@
 #include "backend/redis/protocol/operations.h"
 #include "util/printable.h"
 
-#define FAILOVER_VERSION_MIN 6 /* for Sentinel and Cluster */
+#define FAILOVER_VERSION_MIN 6 /* oldest major version of Redis for Sentinel and Cluster */
 #define TIME_MAX_US (INT64_MAX / 2)
 
 static int reject_sentinel(struct pawli_conn *conn)
@@ -27,7 +29,8 @@ static int reject_sentinel(struct pawli_conn *conn)
         "this is a Sentinel; use redis+sentinel://host:port/SERVICE, or add serviceName=SERVICE");
 }
 
-/* A proxy may refuse TIME, or reply in its own format. The probe then provides the time. */
+/* Reads the reply to TIME, and resets the findings of the previous handshake. A proxy may refuse
+ * TIME or reply in its own format. That is no error, because probe.lua also returns the time. */
 static int read_time(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
@@ -55,16 +58,19 @@ static int check_role(struct pawli_conn *conn, const redisReply *reply)
     char host[PAWLI_PRINTABLE_LEN];
 
     result->role_error = 0;
-    /* A primary lists its replicas. Some users may run only one of ROLE and INFO. */
+    /* A primary lists its replicas in the reply to ROLE. INFO is checked for replicas as well,
+     * because an ACL may allow only one of the two commands. */
     result->has_replicas =
         pawli_reply_has(reply, 2, REDIS_REPLY_ARRAY) && reply->element[2]->elements > 0;
     if (strcmp(role, "sentinel") == 0)
         return reject_sentinel(conn);
-    /* After any other reply, the probe still detects a read-only replica. */
+    /* Continue unless ROLE clearly describes a replica. If ROLE was refused, the test write of
+     * probe.lua still detects a read-only replica. */
     if (strcmp(role, "slave") != 0 || !pawli_reply_has(reply, 1, REDIS_REPLY_STRING) ||
         !pawli_reply_has(reply, 2, REDIS_REPLY_INTEGER))
         return 0;
-    /* Fail only after the steps that show whether this replica can serve as a cluster seed. */
+    /* The server is a replica, but the handshake fails only in a later step. HELLO and INFO must
+     * first show whether it belongs to a cluster, because it could then provide the slot map. */
     result->role_error =
         pawli_conn_error(conn, PAWL_ENOTPRIMARY, "this is a replica; its primary is %s port %lld",
                          pawli_printable(reply->element[1]->str, reply->element[1]->len, host),
@@ -100,7 +106,8 @@ bool pawli_reports_role(const redisReply *reply, bool primary)
     return strcmp(pawli_reply_field(reply, "role"), primary ? "master" : "replica") == 0;
 }
 
-/* No ACL can deny HELLO, whereas the common rule -@dangerous denies INFO and ROLE. */
+/* Reads the server's mode and role from HELLO. INFO and ROLE have the same facts, but the common
+ * ACL rule -@dangerous denies them, whereas no ACL can deny HELLO. */
 static int check_hello(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
@@ -111,8 +118,10 @@ static int check_hello(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-/* Proxies and compatible servers report any version, so for a single server the probe decides.
- * No probe can show how a server behaves in a failover. */
+/* Returns true if the reported version is too old for Sentinel and Cluster. Only these depend on
+ * the version number, because no test can show how a server behaves in a failover. A single server
+ * is tested with probe.lua instead, since proxies and compatible servers report arbitrary
+ * versions. */
 static bool is_too_old_for_failover(const struct pawli_preflight *result)
 {
     return result->version[0] != '\0' && strtol(result->version, NULL, 10) < FAILOVER_VERSION_MIN;
@@ -139,7 +148,7 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
         pawli_conn_log(conn, PAWL_LOG_INFO,
                        "INFO is refused: cannot check the version and the eviction policy");
     pawli_info_field(reply, "run_id:", result->run_id, sizeof result->run_id);
-    /* redis_mode, or Valkey's server_mode */
+    /* "_mode:" matches both redis_mode and Valkey's server_mode. */
     pawli_info_field(reply, "_mode:", value, sizeof value);
     result->reports_cluster |= strcmp(value, "cluster") == 0;
     if (result->role_error != 0) {
@@ -159,7 +168,8 @@ static int check_server(struct pawli_conn *conn, const redisReply *reply)
                : 0;
 }
 
-/* Reads the default sections of INFO. A server that refuses it is used without these checks. */
+/* Reads the replication state from INFO, and warns if the eviction policy can delete held locks. A
+ * server that refuses INFO is used without these checks. */
 static int check_settings(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
@@ -169,8 +179,10 @@ static int check_settings(struct pawli_conn *conn, const redisReply *reply)
 
     pawli_info_field(reply, "connected_slaves:", value, sizeof value);
     result->has_replicas |= strtol(value, NULL, 10) > 0;
-    /* Since Redis 7, a primary that starts from a snapshot also has a previous replication ID. But
-     * it has received nothing from another primary. Redis 6 does not report that. */
+    /* A promoted replica has a previous replication ID, and so a second_repl_offset above 0. Since
+     * Redis 7, the same is true of a primary that started from a snapshot, but that one has
+     * received no replication bytes. Redis 6 does not report the byte count, so there the offset
+     * decides. */
     pawli_info_field(reply, "second_repl_offset:", value, sizeof value);
     result->was_promoted = strtoll(value, NULL, 10) > 0;
     pawli_info_field(reply, "total_net_repl_input_bytes:", value, sizeof value);
@@ -192,8 +204,8 @@ static int encode_probe(struct pawli_conn *conn)
     return pawli_probe_encode(conn->config->opts->prefix, &conn->out);
 }
 
-/* Before 5.0, Redis replicates a script's text, so a script that has read the time must not write.
- */
+/* Returns the error for a server older than Redis 5.0. Such a server replicates a script's text
+ * instead of its effects, and so forbids writes after TIME. The lock scripts need both. */
 static int refuse_old_server(struct pawli_conn *conn)
 {
     const struct pawli_preflight *result = conn->steps_arg;
@@ -206,8 +218,9 @@ static int refuse_old_server(struct pawli_conn *conn)
                                    : "unknown");
 }
 
-/* probe.lua returns [code, time], followed by the marker's period, process and epoch if there is
- * one, or on failure by the error and the command's name. */
+/* Checks the reply of probe.lua, which tries the commands that locks need. The reply starts with
+ * [code, time]. If the server has a recovery marker, its period, process and epoch follow. If a
+ * command has failed, the error and the command's name follow instead. */
 static int check_probe(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_preflight *result = conn->steps_arg;
@@ -237,7 +250,8 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
     } else if (reply->type != REDIS_REPLY_ERROR) {
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "malformed reply to EVAL");
     } else if (pawli_redis_error(reply->str) == PAWL_EPARTIAL) {
-        /* The probe catches the errors of all its other commands. */
+        /* The script was aborted. TIME is the only command whose errors probe.lua does not
+         * catch. */
         (void)snprintf(what, sizeof what, "running a script that calls TIME, which locks need");
     }
     if (strstr(error->str, "after non deterministic commands") != NULL)
@@ -252,9 +266,11 @@ static int check_probe(struct pawli_conn *conn, const redisReply *reply)
         result->probe_error = code;
         return 0;
     }
-    if (kind == PAWLI_ERROR_MOVED || kind == PAWLI_ERROR_ASK) /* another shard has the probe key */
+    /* A redirect is no fault: it only means that another shard has the probe's key. */
+    if (kind == PAWLI_ERROR_MOVED || kind == PAWLI_ERROR_ASK)
         return 0;
-    /* Stay connected: at maxmemory, for example, renewals and releases still work. */
+    /* Any other error of the probe is only a warning, because holders still need the connection. At
+     * maxmemory, for example, new locks fail but renewals and releases work. */
     pawli_conn_log(conn, PAWL_LOG_WARN, "new locks may be refused: %s", conn->reason);
     return 0;
 }
@@ -270,35 +286,45 @@ static int classify_address(struct pawli_conn *conn, struct pawli_preflight *res
     const struct pawli_shards *shards = &result->shards;
     bool in_cluster;
 
-    /* A proxy may pose as a cluster. If its shards really form one, the scripts can keep the
-     * recovery period of a cluster there. Otherwise the pose is of no use. */
+    /* Reporting cluster mode is not enough, because a proxy may only pose as a cluster. The server
+     * must also have refused a probe, as a cluster does for keys in other or different hash slots.
+     * And it must either send redirects, or have real cluster nodes behind it, on which the scripts
+     * can apply a cluster's recovery period. */
     result->cluster = result->reports_cluster && shards->has_refusals &&
                       (shards->has_redirects || !shards->are_standalone);
-    /* A cluster of Redis 5 has no recovery period, but is usable through a proxy. */
+    /* pawl's cluster mode needs Redis 6. An older cluster can still be used, without a recovery
+     * period, through a proxy that reaches several shards. A direct connection is refused. */
     if (result->cluster && is_too_old_for_failover(result)) {
         result->cluster = false;
         if (shards->n_servers < 2)
             return check_failover_version(conn, result);
     }
     in_cluster = result->cluster || conn->config->is_cluster;
-    /* A proxy that enforces hash slots may hide its shards, or add some at any time. A failed shard
-     * makes errors and replies alternate, whereas an outage of a single server leaves one gap. */
+    /* The address is a sharding proxy if the probes have reached more than one server. Outside a
+     * cluster there are two more signs. A proxy that enforces hash slots may hide its shards, or
+     * add some at any time. And errors that alternate with replies point to one failed shard among
+     * several: an outage of a single server would cause only one run of errors. */
     result->is_sharded =
         shards->n_servers > 1 || (!in_cluster && (shards->enforces_slots || shards->n_gaps > 1));
     if (pawli_is_known_by_shard(result))
         memcpy(result->run_id, shards->servers[0].run_id, sizeof result->run_id);
     conn->is_direct &= !result->is_sharded;
-    /* Only a proxy answers INFO without the run id of its server. It may have one shard now, and
-     * add another while this connection lasts. */
+    /* If plain INFO lacks the run id that a script reads on the server, a proxy is in between. Even
+     * a proxy with one shard is not a direct connection, because it may add another shard at any
+     * time. */
     if (strlen(shards->servers[0].run_id) == PAWLI_RUN_ID_SIZE - 1)
         conn->is_direct &= strcmp(result->run_id, shards->servers[0].run_id) == 0;
-    /* Without INFO, all servers look alike. A refused probe may have been for a failed shard. */
+    /* Assume a proxy whenever the probes cannot rule it out: if scripts cannot read a run id, all
+     * shards look alike, and a probe that got an error may have gone to a second shard that is
+     * down. */
     if (!in_cluster)
         conn->is_direct &= shards->n_servers > 0 && !shards->has_refusals;
     return 0;
 }
 
-/* Behind a proxy, a failed shard that has the key of probe.lua must not stop the other shards. */
+/* Returns the error of probe.lua if it has left the server's time unknown, or else 0. Behind a
+ * sharding proxy, the time of any shard is used instead. Otherwise one failed shard, which happens
+ * to have the key of probe.lua, would make all shards unusable. */
 static int check_time_known(struct pawli_preflight *result)
 {
     int64_t time_us = result->shards.time_us;
@@ -351,7 +377,7 @@ static int check_member(struct pawli_conn *conn, const redisReply *reply)
 void pawli_preflight_install(struct pawli_conn *conn, struct pawli_conn *subscriber,
                              struct pawli_preflight *result)
 {
-    /* The first step is only for a cluster. */
+    /* Outside a cluster, the first step (CLUSTER SLOTS) is skipped. */
     static const struct pawli_handshake_step steps[] = {
         { .command = "CLUSTER", .argument = "SLOTS", .check = check_member },
         { .command = "TIME", .check = read_time },

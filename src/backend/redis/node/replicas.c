@@ -1,3 +1,4 @@
+/* Finds the replicas of a primary, and reads INFO from each. See replicas.h. */
 #include "backend/redis/node/replicas.h"
 
 #include <stdbool.h>
@@ -22,7 +23,7 @@
 #include "util/list.h"
 
 #define MAX_VISITS 16
-#define LINE_SIZE 1024 /* holds all fields of a line up to the first slot */
+#define LINE_SIZE 1024 /* enough for a line of CLUSTER NODES up to its first hash slot */
 #define HOST "%255[-._:0-9A-Za-z]"
 
 struct visit {
@@ -32,9 +33,10 @@ struct visit {
     bool is_finished;
 };
 
-/* ---- Visits ---- */
+/* ---- Visits: one short connection to each replica ---- */
 
-/* A connection cannot be destroyed from its own callback. */
+/* Makes the timer free the finished visits and report the end of the survey. That cannot be done at
+ * once, because a connection must not be destroyed from its own callback. */
 static void schedule_cleanup(struct pawli_replica_survey *survey)
 {
     pawli_loop_timer_set(survey->primary->conn.config->loop, &survey->timer, pawli_boot_ns());
@@ -141,7 +143,8 @@ static bool next_line(const char **text, char line[LINE_SIZE])
     return len > 0;
 }
 
-/* Sentinels announce the addresses that they read from INFO replication. */
+/* Connects to each replica that the primary lists in INFO replication. Sentinels announce these
+ * same addresses, so the client's address_map fits them. */
 static void visit_listed_replicas(struct pawli_replica_survey *survey, const char *info)
 {
     char line[LINE_SIZE], host[256], port[6];
@@ -151,7 +154,8 @@ static void visit_listed_replicas(struct pawli_replica_survey *survey, const cha
             start_visit(survey, host, port);
 }
 
-/* @address is "ip:port@bus-port[,host name]". */
+/* Connects to the node at @address, which has the format of CLUSTER NODES: "ip:port@bus-port[,host
+ * name]". Uses the host name if the primary is also reached by name. */
 static void visit_cluster_node(struct pawli_replica_survey *survey, const char *address)
 {
     bool uses_names = !pawli_endpoint_is_ip(&survey->primary->conn.dialer.endpoint);
@@ -165,8 +169,9 @@ static void visit_cluster_node(struct pawli_replica_survey *survey, const char *
     start_visit(survey, uses_names && n_parts == 2 ? name : ip, colon + 1);
 }
 
-/* Behind NAT, only CLUSTER NODES has the addresses that a cluster announces to clients. For a few
- * seconds after a failover, it lists the old primary as a primary without slots. */
+/* Connects to this primary's replicas, as listed in @nodes, the reply to CLUSTER NODES. Behind NAT,
+ * only that command has the addresses that are meant for clients. Primaries without slots are
+ * included, because for a few seconds after a failover the old primary is listed that way. */
 static void visit_cluster_replicas(struct pawli_replica_survey *survey, const char *nodes)
 {
     char line[LINE_SIZE], own_id[41] = "";
@@ -176,7 +181,8 @@ static void visit_cluster_replicas(struct pawli_replica_survey *survey, const ch
             (void)sscanf(line, "%40s", own_id);
     while (next_line(&nodes, line)) {
         char address[512], flags[64], primary[41], first_slot[2];
-        /* id address flags primary ping-sent pong-received epoch link slots */
+        /* The fields of a line are: id address flags primary ping-sent pong-received epoch link
+         * slots */
         int n_fields = sscanf(line, "%*s %511s %63s %40s %*s %*s %*s %*s %1s", address, flags,
                               primary, first_slot);
 
@@ -234,7 +240,8 @@ void pawli_replica_survey_init(struct pawli_replica_survey *survey, struct pawli
                                                       .on_reply = on_list,
                                                       .on_failure = finish_listing };
     survey->timer.fire = on_timer;
-    survey->last_error = PAWL_ECONNECT; /* a replica that is down is no reason for a warning */
+    /* Treat PAWL_ECONNECT as already logged, so that a replica that is down causes no warning. */
+    survey->last_error = PAWL_ECONNECT;
     pawli_list_init(&survey->visits);
 }
 

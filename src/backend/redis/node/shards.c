@@ -1,3 +1,4 @@
+/* Detects sharding proxies and load balancers with probe scripts. See shards.h. */
 #include "backend/redis/node/shards.h"
 
 #include <stddef.h>
@@ -17,7 +18,9 @@
 #include "backend/redis/protocol/keys.h"
 #include "util/printable.h"
 
-#define SLOT_STEP 10125 /* the number of slots, divided by the golden ratio */
+/* The distance between the hash slots of consecutive probes: 16384 divided by the golden ratio,
+ * which spreads any number of probes evenly. */
+#define SLOT_STEP 10125
 
 const char pawli_shard_script[] =
     "local info = redis.pcall('INFO', 'server') "
@@ -43,7 +46,9 @@ void pawli_shard_run_id(const redisReply *reply, char run_id[PAWLI_RUN_ID_SIZE])
     (void)snprintf(run_id, PAWLI_RUN_ID_SIZE, "%.*s", (int)strcspn(text, " "), text);
 }
 
-/* The unused argument differs in each run, in case a balancer hashes the whole command. */
+/* Appends the probe script with the key of probe number @probe. An unused argument differs in each
+ * repetition. Without it, a load balancer that hashes the whole command would seem to route by
+ * key. */
 static int encode_probe(struct pawli_conn *conn, size_t probe)
 {
     char key[PAWL_NAME_MAX];
@@ -53,7 +58,8 @@ static int encode_probe(struct pawli_conn *conn, size_t probe)
     return pawli_command_append(&conn->out, 5, argv);
 }
 
-/* The last probe has keys in two hash slots. */
+/* Appends a probe of the first round. The last one has keys in two hash slots, to find out whether
+ * the server refuses such commands. */
 int pawli_shards_encode_search(struct pawli_conn *conn)
 {
     char first[PAWL_NAME_MAX], second[PAWL_NAME_MAX];
@@ -87,8 +93,8 @@ void pawli_shards_record(struct pawli_shards *shards, size_t probe, const redisR
     shards->servers[shards->n_servers++].probe = probe;
 }
 
-/* The server that a run of the second round must reach. The order has no period, so a balancer
- * that takes servers in turn cannot match it. */
+/* Returns which of the two servers (0 or 1) the current probe of the second round must reach. The
+ * order has no repeating pattern, so a round-robin load balancer cannot match it. */
 static size_t repeated_server(const struct pawli_shards *shards, const struct pawli_conn *conn)
 {
     static const unsigned char order[PAWLI_SHARD_PROBES] = { 0, 0, 1, 0, 1, 1, 1, 0,

@@ -1,11 +1,13 @@
-/* Finds out which servers are behind one address. A proxy answers INFO as it likes, but it must
- * forward a script to the server that has the first key. So each probe is a script that returns the
- * run id of its server.
+/* Finds out which servers are behind one address.
  *
- * Different run ids show a sharding proxy, or a load balancer that spreads commands over
- * independent primaries. Only the proxy is safe. A second round of probes tells them apart: it
- * repeats two keys that have reached different servers, and each must reach its server every time.
- */
+ * A proxy can make up its reply to INFO, but it must forward a script to the server that has the
+ * script's first key. So each probe is a script that returns the run id of its server, and the
+ * first round sends probes with different keys.
+ *
+ * Different run ids show either a sharding proxy, or a load balancer that spreads commands over
+ * independent primaries. The load balancer is unsafe, because each primary could grant the same
+ * lock. A second round tells the two apart: it repeats two keys that have reached different
+ * servers, and each key must reach the same server every time. */
 #ifndef PAWLI_REDIS_NODE_SHARDS_H
 #define PAWLI_REDIS_NODE_SHARDS_H
 
@@ -20,35 +22,41 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/protocol/format.h"
 
-/* Per round. A balancer that picks servers at random passes the second one once in 65,536 times. */
+/* The number of probe scripts in each of the two rounds. A load balancer that picks one of two
+ * servers at random is mistaken for a sharding proxy only once in 65,536 times. */
 #define PAWLI_SHARD_PROBES 16
 
-/* What the first round has found. Starts as zero. */
+/* What the first round of probe scripts has found out about the servers behind an address. Starts
+ * as zero. */
 struct pawli_shards {
-    size_t n_servers; /* at most two are recorded; 0 if scripts cannot read INFO */
+    size_t n_servers; /* different servers found, up to 2; 0 if scripts cannot read INFO */
     struct {
         char run_id[PAWLI_RUN_ID_SIZE];
-        size_t probe; /* the first that has reached it */
+        size_t probe; /* number of the first probe that reached this server */
     } servers[2];
-    int64_t time_us;     /* of one of them; not validated */
+    int64_t time_us;     /* the clock of one of the servers; its range has not been checked */
     bool are_standalone; /* the servers are not nodes of a Redis Cluster */
-    bool has_refusals;   /* a probe got an error */
-    bool was_refused;    /* the latest probe did */
-    size_t n_gaps;       /* how often an error was followed by a reply */
-    bool has_redirects;  /* an error was MOVED */
-    bool enforces_slots; /* an error was about keys in two hash slots */
+    bool has_refusals;   /* at least one probe got an error reply */
+    bool was_refused;    /* the most recent probe got an error reply */
+    size_t n_gaps;       /* how often a failed probe was followed by a successful one */
+    bool has_redirects;  /* at least one probe got MOVED */
+    bool enforces_slots; /* a probe was refused because its keys were in two hash slots */
 };
 
-/* Takes one key. Replies with "<run id> <time in us>[ standalone]", or "" without INFO. */
+/* A Lua script that identifies the server on which it runs. Its key only serves to route it. It
+ * replies "<run id> <time in us>[ standalone]", or "" if it may not call INFO. */
 extern const char pawli_shard_script[];
 
-/* Writes the key of a probe, and returns its hash slot. The probes from 0 to any number are spread
- * evenly over the slots. @prefix may be NULL. */
+/* Writes the key for probe number @probe, and returns its hash slot. However many probes are used,
+ * their keys are spread evenly over the slots, so that they reach different shards. @prefix may be
+ * NULL. */
 uint16_t pawli_shard_key(const char *prefix, size_t probe, char key[PAWL_NAME_MAX]);
 /* Copies the run id from the reply to a probe, or "" if it has none. */
 void pawli_shard_run_id(const redisReply *reply, char run_id[PAWLI_RUN_ID_SIZE]);
 
-/* The two rounds, as handshake steps that run PAWLI_SHARD_PROBES times. */
+/* Handshake steps for the two rounds of probes; each runs PAWLI_SHARD_PROBES times. The first two
+ * functions search for different servers. The last two check that a key always reaches the same
+ * server. */
 int pawli_shards_encode_search(struct pawli_conn *conn);
 void pawli_shards_record(struct pawli_shards *shards, size_t probe, const redisReply *reply);
 int pawli_shards_encode_repeat(const struct pawli_shards *shards, struct pawli_conn *conn);

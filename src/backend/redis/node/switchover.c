@@ -1,3 +1,4 @@
+/* Fetches the old primary's proof that a failover lost no writes. See switchover.h. */
 #include "backend/redis/node/switchover.h"
 
 #include <stdbool.h>
@@ -23,9 +24,11 @@
 #include "util/buf.h"
 #include "util/list.h"
 
-/* Searches follow each other after a quarter of the time since the first, and at least this. */
+/* The shortest pause between two searches for the old primary. The pause grows to a quarter of the
+ * time since the first search. */
 #define MIN_INTERVAL_NS (100 * PAWLI_NS_PER_MS)
-/* Between two attempts. Without a witness, each refused request would otherwise start one. */
+/* The shortest time between the starts of two attempts to end a recovery early. If no old primary
+ * can give the proof, an attempt ends at once, and every refused request would start a new one. */
 #define RESTART_NS (1000 * PAWLI_NS_PER_MS)
 
 static struct pawli_conn *primary_of(const struct pawli_switchover *switchover)
@@ -47,7 +50,7 @@ static void stop_searching(struct pawli_switchover *switchover)
     pawli_loop_timer_clear(primary_of(switchover)->config->loop, &switchover->timer);
 }
 
-/* ---- The search for the witness ---- */
+/* ---- Searching the replicas for the old primary (the witness) ---- */
 
 static void on_replica(struct pawli_replica_survey *survey, const struct pawli_conn *conn,
                        const redisReply *info)
@@ -86,7 +89,7 @@ static void schedule_search(struct pawli_switchover *switchover)
                          now_ns + MAX(MIN_INTERVAL_NS, (now_ns - switchover->started_ns) / 4));
 }
 
-/* ---- The script ---- */
+/* ---- Calling switchover.lua ---- */
 
 static int encode_script(struct pawli_pipeline_call *call, struct pawli_buf *out)
 {
@@ -97,7 +100,8 @@ static int encode_script(struct pawli_pipeline_call *call, struct pawli_buf *out
                                    switchover->slot, switchover->witness_info, out);
 }
 
-/* Returns whether the call has carried the INFO of the witness. */
+/* Cleans up after a call of the script. Returns true if that call included the old primary's
+ * INFO. */
 static bool finish_call(struct pawli_switchover *switchover)
 {
     bool had_info = switchover->witness_info != NULL;
@@ -108,6 +112,8 @@ static bool finish_call(struct pawli_switchover *switchover)
     return had_info;
 }
 
+/* Handles the reply of switchover.lua. A string is the run id of the old primary, whose proof is
+ * still missing, so the search continues. Any other reply ends the attempt. */
 static int on_script_reply(struct pawli_pipeline_call *call, const redisReply *reply)
 {
     struct pawli_switchover *switchover = PAWLI_CONTAINER(call, struct pawli_switchover, call);

@@ -1,10 +1,12 @@
-/* Routes requests to the primaries of a Redis Cluster. It also serves redis:// URLs, because only
- * the server can tell whether it belongs to a cluster: until it does, its node gets every key,
- * and a primary watch chooses its server.
+/* Routes requests to the primaries of a Redis Cluster.
  *
- * Within one cluster, the slot map is only a hint. A server runs a script only if it has the keys,
- * so an outdated map costs a redirect. A request is sent again only if it is known not to have run.
- */
+ * This topology also serves redis:// URLs, because only the server can tell whether it belongs to a
+ * cluster. Unless it says so, one node gets every key, and primary_watch.c chooses that node's
+ * server. A "seed" is a host from the URL.
+ *
+ * Within one cluster, safety does not depend on the slot map. A server runs a script only if it has
+ * the keys, so an outdated map only costs a redirect. A request is sent again only if it is known
+ * not to have run. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -36,17 +38,23 @@
 #include "util/list.h"
 #include "util/timers.h"
 
-/* How often the slot map is read. */
+/* The time between two reads of the slot map: during an outage, after a MOVED reply, and
+ * otherwise. */
 #define REFRESH_OUTAGE_MS 250
 #define REFRESH_MOVED_MS 1000
 #define REFRESH_IDLE_MS 30000
 
-/* How often each primary is polled. After a planned failover, the old one may soon be stopped. */
+/* How often each primary is polled to notice a failover. The interval is short because the old
+ * primary may be stopped soon after a planned failover, and only it can prove that no lock was
+ * lost. */
 #define POLL_MS 1000
 
 #define RETRY_NS (20 * PAWLI_NS_PER_MS)
-#define MAX_HOPS 4 /* redirects in a row; more mean that the nodes disagree for now */
-/* A connected node without slots may still owe replies, or be importing its first slot. */
+/* The most redirects in a row that a request follows. More mean that the nodes still disagree about
+ * the slot, so the request is retried after a pause. */
+#define MAX_HOPS 4
+/* How long a connected node is kept although the slot map gives it no slots. Requests may still be
+ * waiting for its replies, or it may be importing its first slot. */
 #define LINGER_NS (10000 * PAWLI_NS_PER_MS)
 
 struct shard {
@@ -54,10 +62,10 @@ struct shard {
     struct pawli_list link;
     struct pawli_node *node;
     struct pawli_marker_watch marker_watch;
-    bool started; /* nodes connect on first use, or for the first poll */
+    bool started; /* the node has begun to connect, which it does when first used or polled */
     bool was_up;
-    bool has_slots;  /* in the latest map */
-    bool in_new_map; /* only during apply_map() */
+    bool has_slots;  /* the latest slot map assigns slots to this shard */
+    bool in_new_map; /* the map being applied assigns it slots; valid only during apply_map() */
     int64_t needed_ns;
 };
 
@@ -66,14 +74,17 @@ struct cluster {
     struct pawli_conn_config config;
     struct pawli_node_events events;
     struct pawli_slot_reader reader;
-    struct pawli_primary_watch watch; /* stopped in a cluster */
-    bool requires_map;                /* the URL names a cluster, or several of its nodes */
+    struct pawli_primary_watch watch; /* chooses the standalone server; stopped in a cluster */
+    /* No request may be sent without a slot map, because the URL has the scheme redis+cluster or
+     * lists several nodes of a cluster. */
+    bool requires_map;
     bool has_map;
     bool closing;
-    int map_error;              /* of the latest attempt to read the map */
-    struct pawli_list shards;   /* never empty; the first gets the slots without a known owner */
-    struct shard **owners;      /* by slot; NULL for a standalone server */
-    struct pawli_list deferred; /* requests that wait for the first map or for a retry */
+    int map_error; /* error of the latest attempt to read the slot map, or 0 */
+    /* Never empty. The first shard also gets the requests for slots whose shard is unknown. */
+    struct pawli_list shards;
+    struct shard **owners;      /* the shard of each hash slot; NULL for a standalone server */
+    struct pawli_list deferred; /* requests that wait for the first slot map or for a retry */
     struct pawli_list refreshes;
     struct pawli_timer retry_timer;
     struct pawli_timer poll_timer;
@@ -103,8 +114,9 @@ static bool awaits_first_map(const struct cluster *self)
     return self->config.is_cluster && !self->has_map && self->map_error == 0;
 }
 
-/* A holder that knows only its seed cannot follow a failover of that node. So requests wait for the
- * first map. If that fails, a seed that was not named as a cluster can still serve them. */
+/* Returns true if requests can be sent. In a cluster they wait for the first slot map: a lock
+ * holder that knew only the host in its URL could not follow a failover of that host. If the map
+ * cannot be read, the single host of a redis:// URL still gets the requests. */
 static bool can_route(const struct cluster *self)
 {
     return self->has_map || !(self->requires_map || awaits_first_map(self));
@@ -119,12 +131,14 @@ static bool allocate_owners(struct cluster *self)
 
 /* ---- Routing ---- */
 
+/* Returns the shard's node, and starts connecting it if this is its first use. */
 static struct pawli_node *use_shard(struct shard *shard)
 {
     if (!shard->started && can_route(shard->cluster) && !shard->cluster->closing) {
         shard->started = true;
         pawli_node_conn(shard->node)->dialer.is_slow = shard->cluster->reader.is_slow;
-        /* Unlike pawli_conn_start(), this runs no callback before it returns. */
+        /* Connect with pawli_conn_retarget(). pawli_conn_start() could run callbacks before it
+         * returns, which the callers of this function do not expect. */
         pawli_conn_retarget(pawli_node_conn(shard->node), endpoint_of(shard->node));
     }
     return shard->node;
@@ -188,7 +202,8 @@ static void cluster_submit(struct pawli_topology *topology, struct pawli_request
         (void)defer_request(self, req);
 }
 
-/* Retries for one command timeout, so that callers do not notice an ordinary slot migration. */
+/* Schedules a retry of @req, or fails it once it has been retried for one command timeout. The
+ * retries hide an ordinary slot migration from the caller. */
 static enum pawli_error_action retry_later(struct cluster *self, struct pawli_request *req)
 {
     if (req->routing.retry_until_ns == 0)
@@ -202,7 +217,9 @@ static enum pawli_error_action redirect(struct cluster *self, struct pawli_reque
 {
     if (++req->routing.hops > MAX_HOPS)
         return retry_later(self, req);
-    if (req->subscriber != NULL) /* A handoff skips waiters that are not subscribed at its node. */
+    /* Subscribe at the target node. A release there skips the waiters whose client has no
+     * subscription on that node. */
+    if (req->subscriber != NULL)
         (void)pawli_node_subscriber(target);
     req->routing.asking = asking;
     pawli_node_resubmit(target, req);
@@ -229,18 +246,22 @@ static enum pawli_error_action on_redirect(struct cluster *self, struct pawli_no
     return redirect(self, req, use_shard(target), asking);
 }
 
-/* While a slot migrates, a script with several keys runs only if one node has all of them. Holders
- * cannot wait for that, so they fall back to requests with one key. */
+/* Handles TRYAGAIN. While a slot migrates, Redis runs a script with several keys only if one node
+ * has all of them. Renewals and ordinary releases cannot wait for the migration to end, so they
+ * fall back to requests with one key. All other requests are retried later. */
 static enum pawli_error_action on_try_again(struct cluster *self, struct pawli_request *req)
 {
     if (req->op == PAWLI_OP_RENEW)
-        return PAWLI_ACTION_FAIL; /* renew.c splits the batch */
+        return PAWLI_ACTION_FAIL; /* renew.c then renews each lock by itself */
     if (req->op != PAWLI_OP_RELEASE || req->release.tombstone ||
         req->hold.waiter.subscriber != NULL)
         return retry_later(self, req);
     req->routing.lock_key_only = true;
-    req->recovery = NULL; /* it cannot hand the lock off */
-    /* Start at the source: the target would take a lock that has not moved yet for a free one. */
+    /* A release with only the lock's key cannot grant the lock to a waiter, so it need not check
+     * for a recovery period. */
+    req->recovery = NULL;
+    /* Send the release to the source of the migration, which redirects it if the key has moved. The
+     * target would mistake a lock that has not moved yet for a free one. */
     return redirect(self, req, cluster_node_for_key(&self->base, req->key), false);
 }
 
@@ -250,15 +271,20 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
     struct cluster *self = arg;
     struct pawli_node *owner;
 
-    /* After a managed failover, the host name resolves to the new primary. */
+    /* The server has become a replica, so reconnect. After a failover of a managed service, the
+     * same host name resolves to the new primary. */
     if (kind == PAWLI_ERROR_REPLICA)
         return PAWLI_ACTION_RECONNECT;
-    /* A sharding proxy follows the redirects of a migration, but passes TRYAGAIN on. */
+    /* Outside a cluster, only TRYAGAIN from a sharding proxy is retried. Such a proxy follows the
+     * redirects of a slot migration itself, but passes TRYAGAIN on to the client. */
     if (!self->config.is_cluster && !(node->server.is_sharded && kind == PAWLI_ERROR_TRYAGAIN))
         return PAWLI_ACTION_FAIL;
     if (self->closing || pawl_result_class(req->reply.code) == PAWL_CLASS_INDETERMINATE)
         return PAWLI_ACTION_FAIL;
-    if (req->op == PAWLI_OP_REFRESH) { /* It is meant for this node, and needs one of its slots. */
+    if (req->op == PAWLI_OP_REFRESH) {
+        /* A refresh updates this node's own recovery marker, so it is never redirected. After
+         * MOVED, read the slot map again, so that the next refresh uses a slot that the node
+         * has. */
         if (kind == PAWLI_ERROR_MOVED && cluster_node_for_key(&self->base, req->key) == node)
             pawli_slot_reader_request(&self->reader, REFRESH_MOVED_MS);
         return PAWLI_ACTION_FAIL;
@@ -269,9 +295,12 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
         return on_redirect(self, node, req, kind == PAWLI_ERROR_ASK);
     case PAWLI_ERROR_TRYAGAIN:
         return on_try_again(self, req);
-    case PAWLI_ERROR_CLUSTERDOWN: /* This node may be on the minority side of a partition. */
+    case PAWLI_ERROR_CLUSTERDOWN:
+        /* This node may be on the minority side of a partition, so look for a newer slot map. */
         pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
-        /* A script's reply has the time. Its check of the contact may only need the next pong. */
+        /* If the reply has the server's time, CLUSTERDOWN came from pawl's script, which could not
+         * confirm that the node reaches the majority. The next pong between the nodes may fix that,
+         * so retry. A CLUSTERDOWN from Redis itself fails the request. */
         return req->server_us > 0 ? retry_later(self, req) : PAWLI_ACTION_FAIL;
     case PAWLI_ERROR_UNSENT:
         if (awaits_first_map(self))
@@ -285,7 +314,8 @@ static enum pawli_error_action on_error(void *arg, struct pawli_node *node,
 
 /* ---- Status ---- */
 
-/* A cluster is usable while any node replies. A dead shard fails only its own requests. */
+/* Returns 0 if the store is usable, PAWLI_CONNECTING, or an error. A cluster counts as usable while
+ * any node replies, because a dead shard fails only the requests for its own slots. */
 static int cluster_status(struct pawli_topology *topology, const char **ret_detail)
 {
     struct cluster *self = cluster_of(topology);
@@ -368,19 +398,22 @@ static void on_watch_changed(struct pawli_primary_watch *watch, bool state_chang
         finish_refreshes(self, 0, NULL);
 }
 
-/* A cluster does not tell its clients how long a node has been the primary. The age is therefore
- * unlimited here, and the scripts find out whether the node has been promoted. */
+/* Sets what the recovery scripts need to know about a cluster node. A cluster does not tell its
+ * clients for how long a node has been the primary. So the client reports the highest possible age,
+ * and the scripts find out themselves whether the node has been promoted. */
 static void set_cluster_tenure(struct pawli_node *node)
 {
     struct pawli_tenure *tenure = &node->tenure;
 
     tenure->age_ms = INT32_MAX;
     tenure->margin_ms = PAWLI_FAILOVER_MARGIN_MS;
-    (void)snprintf(tenure->marker_tags, sizeof tenure->marker_tags, "0 0"); /* search all tags */
+    /* Until the slot map is known, the scripts search all hash tags for the node's marker key. */
+    (void)snprintf(tenure->marker_tags, sizeof tenure->marker_tags, "0 0");
 }
 
-/* A node that reconnects may have restarted and lost locks, so all leases are renewed at once. No
- * lease depends on a node that connects for the first time. */
+/* Makes the store renew all leases at once if @node has reconnected, because its server may have
+ * restarted and lost locks. This is skipped for a node's first connection, on which no lease
+ * depends yet. */
 static void revalidate_after_reconnect(struct cluster *self, const struct pawli_node *node)
 {
     FOR_EACH_SHARD (shard, self) {
@@ -397,7 +430,9 @@ static void enter_cluster_mode(struct cluster *self, struct pawli_node *seed)
     pawli_preflight_install(pawli_node_conn(seed), &seed->subscriber.conn, &seed->server);
     set_cluster_tenure(seed);
     pawli_slot_reader_request(&self->reader, 0);
-    /* The URL's other hosts may outvote this one, so it must grant nothing before the first map. */
+    /* The URL lists several hosts, and most of them may be in a different cluster than this seed.
+     * So the seed must grant no locks until the first slot map has settled which cluster is
+     * meant. */
     if (self->reader.n_seeds > 1) {
         self->requires_map = true;
         seed->tenure.until_ns = 0;
@@ -447,7 +482,7 @@ static void on_poll_timer(struct pawli_timer *timer)
 
 /* ---- Shards and the slot map ---- */
 
-/* Finds or adds a shard. Returns NULL if memory runs out. */
+/* Returns the shard at @endpoint, and adds it if it is new. Returns NULL if memory runs out. */
 static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint *endpoint)
 {
     const struct pawli_error_hook hook = { .decide = on_error,
@@ -482,7 +517,8 @@ static struct shard *shard_for(struct cluster *self, const struct pawli_endpoint
     return added;
 }
 
-/* Requests that these shards have not sent yet go to the new owners. */
+/* Frees the shards without slots, except for connected ones that were needed recently. The requests
+ * that a freed shard has not sent yet are rerouted to the shards that have their slots. */
 static void free_unused_shards(struct cluster *self)
 {
     FOR_EACH_SAFE (struct shard, shard, &self->shards, link) {
@@ -497,7 +533,8 @@ static void free_unused_shards(struct cluster *self)
 
 static int assign_slots(struct cluster *self, const struct pawli_slot_map *map)
 {
-    /* A lone node may be reached through a socket or a tunnel instead of its announced address. */
+    /* In a cluster of one node, keep using the address from the URL. It may be a Unix socket or a
+     * tunnel, and the address that the node announces may not be reachable. */
     bool use_seed = map->n_nodes == 1 && !self->requires_map && self->reader.n_seeds == 1;
 
     if (!allocate_owners(self))
@@ -521,8 +558,9 @@ static int assign_slots(struct cluster *self, const struct pawli_slot_map *map)
     return 0;
 }
 
-/* Tells the scripts which hash tags a node serves, so that they find the copies of its marker
- * without trying the tags of other nodes. */
+/* Writes the list of hash tags that this shard serves to its tenure.marker_tags. The scripts keep
+ * the copies of the node's recovery marker (the key that detects data loss) under these tags. The
+ * list saves them from trying the tags of other nodes. */
 static void list_marker_tags(const struct cluster *self, struct shard *shard,
                              const uint16_t slot_of_tag[PAWLI_MARKER_TAGS])
 {
@@ -560,9 +598,9 @@ static int check_member(struct pawli_conn *conn, const redisReply *slots)
     return pawli_slot_reader_check_member(&self->reader, conn, slots);
 }
 
-/* Repeats the handshake, and with it check_member(), on connections that may lead to another
- * cluster than the map: that of a seed from before the first map, and all once the cluster is
- * replaced. */
+/* Reconnects the nodes that may be in a different cluster than the slot map, so that a new
+ * handshake checks their membership. These are a host of the URL that connected before the first
+ * map was read, and all nodes once the URL's hosts have moved to a rebuilt cluster. */
 static void recheck_members(struct cluster *self)
 {
     FOR_EACH_SHARD (shard, self) {
@@ -594,14 +632,18 @@ static int apply_map(struct cluster *self)
         if (shard->has_slots && pawli_node_conn(shard->node)->status < 0)
             pawli_slot_reader_request(&self->reader, REFRESH_OUTAGE_MS);
     }
-    /* The first poll is late, so that a short-lived client connects only to the shards it uses. */
+    /* Poll the primaries at once after a failover. After the first map, wait for one interval: a
+     * poll connects to every shard, and a short-lived client should connect only to those that it
+     * uses. */
     if (failover || !self->has_map)
         pawli_loop_timer_set(self->config.loop, &self->poll_timer,
                              pawli_after_ns(failover ? 0 : POLL_MS));
     self->has_map = true;
     assign_marker_tags(self);
     free_unused_shards(self);
-    if (failover) /* The new primary may lack a lock. Its holder must learn that now. */
+    /* A promoted replica may lack some locks. Report the failover, so that all holders check their
+     * locks at once. */
+    if (failover)
         self->events.failover(self->events.arg, 0);
     return 0;
 }
@@ -670,7 +712,8 @@ static void cluster_close(struct pawli_topology *topology)
     free(self->owners);
     self->owners = NULL;
     resume_deferred(self);
-    /* The callbacks of failed requests may still look up a node, and get the first shard's. */
+    /* Free each node before its shard leaves the list. Freeing a node fails its requests, and their
+     * callbacks may still look up a node, so the list must not be empty yet. */
     FOR_EACH_SAFE (struct shard, shard, &self->shards, link) {
         pawli_node_free(shard->node);
         pawli_list_remove(&shard->link);
@@ -706,14 +749,16 @@ static int configure(struct cluster *self, struct pawli_url *url)
     config->check_member = check_member;
     pawli_conn_config_init(config);
     pawli_slot_reader_init(&self->reader, config, url);
-    /* Managed clusters announce IP addresses, but have a certificate for the name in the URL. */
+    /* Managed clusters announce IP addresses, but their certificates are for the host name in the
+     * URL. So verify those nodes against that name. */
     if (!pawli_endpoint_is_ip(&url->endpoints[0]))
         config->tls.name_for_ip = self->reader.seeds[0].host;
     seed = shard_for(self, &url->endpoints[0]);
     if (seed == NULL)
         return PAWL_ENOMEM;
     seed->has_slots = true;
-    seed->started = !self->requires_map; /* by cluster_start() */
+    /* Unless a map is required, cluster_start() connects this node. */
+    seed->started = !self->requires_map;
     return 0;
 }
 

@@ -1,3 +1,4 @@
+/* Polls a primary, and runs refresh.lua on it after a change. See marker_watch.h. */
 #include "backend/redis/topology/marker_watch.h"
 
 #include <stdbool.h>
@@ -21,16 +22,20 @@
 #include "util/map.h"
 #include "util/timers.h"
 
-/* On a cluster, a later request can find that the recovery may end sooner. */
+/* The longest pause between two runs of refresh.lua during a recovery period. The watch does not
+ * simply wait for the end, because on a cluster a later run can find that the recovery may end
+ * sooner. */
 #define RECOVERY_RETRY_MS 4000
-/* After an error that needs an operator, such as a missing permission. */
+/* The pause before a retry after an error that needs an operator, such as a missing permission. */
 #define DENIED_RETRY_MS 60000
-/* How often CLUSTER NODES is read. The second limit applies to a large cluster. */
+/* CLUSTER NODES is read every NODES_POLL_MS. In a large cluster it is read less often, so that the
+ * replies average at most NODES_BYTES_PER_MS. */
 #define NODES_POLL_MS 3000
 #define NODES_BYTES_PER_MS 2
 
-/* The switchover proof of a cluster's shard must account for the elections of all other shards. So
- * any change of the set of primaries counts. */
+/* Returns true if refresh.lua should run now, and remembers the values that it has compared. In a
+ * cluster, a new primary of any shard makes a refresh due. To prove later that a failover of this
+ * shard lost no locks, the marker must account for the elections of all other shards. */
 static bool is_refresh_due(struct pawli_marker_watch *watch)
 {
     const struct pawli_topology *topology = watch->topology;
@@ -67,7 +72,8 @@ static void on_refreshed(struct pawli_request *req)
 static void send_refresh(struct pawli_marker_watch *watch)
 {
     const char *prefix = watch->topology->config->opts->prefix;
-    int tag = (int)strtol(watch->node->tenure.marker_tags, NULL, 10); /* the first, or 0 */
+    /* Use the first hash tag that this node serves, or 0 if none is known. */
+    int tag = (int)strtol(watch->node->tenure.marker_tags, NULL, 10);
     uint16_t slot = pawli_marker_name(prefix, tag, watch->marker);
 
     watch->key = (struct pawli_key){ .slot = slot,
@@ -82,7 +88,8 @@ static void send_refresh(struct pawli_marker_watch *watch)
     submit_request(watch);
 }
 
-/* Hashes the reply to CLUSTER NODES, apart from the times. */
+/* Hashes the reply to CLUSTER NODES, except for the ping and pong times, which change
+ * constantly. */
 static uint64_t hash_layout(const redisReply *nodes)
 {
     enum { PING_SENT = 4, PONG_RECEIVED };
@@ -113,13 +120,15 @@ static void on_nodes(struct pawli_request *req)
     watch->nodes_due_ns =
         pawli_after_ns(MAX(NODES_POLL_MS, (int64_t)nodes->len / NODES_BYTES_PER_MS));
     layout_hash = hash_layout(nodes);
-    /* Not at once: for half a second, the script relies on a check from before the change. */
+    /* If the cluster has changed, run refresh.lua at the next poll rather than at once. The script
+     * reuses its last check of the cluster for half a second, and could miss the change. */
     if (layout_hash != watch->layout_hash)
         watch->refresh_due_ns = 0;
     watch->layout_hash = layout_hash;
 }
 
-/* Resharding raises the epoch and takes copies of the marker away. INFO shows neither. */
+/* Reads CLUSTER NODES to notice a resharding, which INFO does not show. A resharding raises the
+ * cluster's epoch, and can move copies of the recovery marker to other nodes. */
 static void poll_nodes(struct pawli_marker_watch *watch)
 {
     static const char *const argv[] = { "CLUSTER", "NODES" };
@@ -136,7 +145,7 @@ static void on_info(struct pawli_request *req)
 
     watch->is_in_flight = false;
     if (req->reply.code != 0)
-        return; /* The topology learns of a failed connection from the node. */
+        return; /* the node itself reports a failed connection to the topology */
     if (pawli_reports_role(req->reply.raw, false)) {
         if (watch->on_demoted != NULL)
             watch->on_demoted(watch);

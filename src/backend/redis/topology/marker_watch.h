@@ -1,9 +1,12 @@
-/* Keeps the recovery marker of one primary up to date while no lock is requested there.
+/* Keeps the recovery marker of one primary up to date while no lock is requested there. The marker
+ * is the key by which the scripts detect a restart or a failover, and start a recovery period.
  *
- * Only a script can start a recovery, lead to the switchover proof, or record that a recovery is
- * over. Without the watch, the first lock after a failover would start the wait, however late it
- * comes. So the watch polls INFO replication, and in a cluster CLUSTER NODES. After any change it
- * sends lua/refresh.lua, until the primary grants locks. Runs on the loop. */
+ * Only a running script can start a recovery, trigger the proof that ends it early, or record that
+ * it is over. Without this watch, the first acquire after a failover would start the recovery and
+ * have to wait for it, even hours later.
+ *
+ * So the watch polls INFO replication, and in a cluster also CLUSTER NODES. After any change, it
+ * sends lua/refresh.lua repeatedly until the primary grants locks. Runs on the event loop. */
 #ifndef PAWLI_REDIS_TOPOLOGY_MARKER_WATCH_H
 #define PAWLI_REDIS_TOPOLOGY_MARKER_WATCH_H
 
@@ -18,18 +21,20 @@
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 
-/* It must outlive its node, whose error hook must not reroute PAWLI_OP_REFRESH. */
+/* The watch must outlive its node, because freeing the node completes the watch's request. The
+ * node's error hook must not reroute PAWLI_OP_REFRESH to another node. */
 struct pawli_marker_watch {
-    /* Set by the owner. All other members start as zero. */
+    /* The owner sets this group of members. All others start as zero. */
     const struct pawli_topology *topology;
     struct pawli_node *node;
-    void (*on_demoted)(struct pawli_marker_watch *watch); /* may be NULL */
+    /* Called if a poll finds that the server has become a replica. May be NULL. */
+    void (*on_demoted)(struct pawli_marker_watch *watch);
 
-    /* A change of any of these makes a refresh due. */
+    /* The values that the last poll saw. If any of them changes, refresh.lua is sent again. */
     char replid[PAWLI_RUN_ID_SIZE];
     int64_t epoch;
     unsigned generation;
-    uint64_t layout_hash; /* a hash of CLUSTER NODES */
+    uint64_t layout_hash; /* hash of the reply to CLUSTER NODES, without its ping and pong times */
     bool uses_locks;
 
     int64_t polled_ns;
@@ -41,8 +46,8 @@ struct pawli_marker_watch {
     char marker[PAWL_NAME_MAX];
 };
 
-/* Polls the primary if a refresh is due, after a reconnect, or if the last poll is @interval_ns
- * old. */
+/* Reads INFO from the primary, and then updates its recovery marker if necessary. Does nothing
+ * unless an update is due, the node has reconnected, or the last poll is @interval_ns old. */
 void pawli_marker_watch_poll(struct pawli_marker_watch *watch, int64_t interval_ns);
 
 #endif

@@ -1,5 +1,7 @@
-/* See primary_watch.h. Each address has a probe: a connection that polls the server's role. The
- * probes of the node's own server stay closed, so a single server needs no extra connection. */
+/* Finds the primary among the addresses of a URL. See primary_watch.h.
+ *
+ * Each address has a probe: a connection that polls the server's role. The probes of the node's own
+ * server stay closed, so a single server needs no extra connection. */
 #include "backend/redis/topology/primary_watch.h"
 
 #include <stdbool.h>
@@ -35,15 +37,21 @@
 #include "util/timers.h"
 
 #define POLL_NS (1000 * PAWLI_NS_PER_MS)
-#define SETTLE_NS (1000 * PAWLI_NS_PER_MS) /* how long a silent server delays a decision */
+/* How long the watch waits for a server's role or for a DNS lookup before it decides without
+ * them. */
+#define SETTLE_NS (1000 * PAWLI_NS_PER_MS)
 #define LOOKUP_MS 2000
 #define LOOKUP_WITHOUT_RECOVERY_MS 10000
-/* One interval to notice that a name has moved, and the rest for the lookup and the probe. */
+/* How long a client may still use the old primary after its host name has moved: one lookup
+ * interval to notice the change, plus time for the lookup and for checking the new address. A
+ * recovery period lasts this much longer. */
 #define MARGIN_MS (LOOKUP_MS + 3000)
-/* How long a lookup counts. The rest of the margin is for clients that see a change of DNS later.
- */
+/* For how long after a DNS lookup the node may grant and renew locks. This is 1 s less than
+ * MARGIN_MS, to allow for clients that see a change of DNS later than others. */
 #define PROOF_NS ((MARGIN_MS - 1000) * PAWLI_NS_PER_MS)
-#define REDIALS_MAX 24 /* a load balancer may pick a replica many times in a row */
+/* The most dials in one connection attempt that keeps reaching replicas. A load balancer may pick a
+ * replica many times in a row. */
+#define REDIALS_MAX 24
 #define SAMPLES 8
 
 struct probe {
@@ -53,12 +61,12 @@ struct probe {
     struct pawli_conn conn;
     bool is_sample;
     bool open;
-    bool pending; /* its first attempt has no result yet */
+    bool pending; /* the probe's first connection attempt has neither read a role nor failed yet */
     bool primary;
-    char run_id[PAWLI_RUN_ID_SIZE]; /* "" if unknown */
+    char run_id[PAWLI_RUN_ID_SIZE]; /* run id of the probed server; "" if unknown */
 };
 
-/* The current probe may be freed. */
+/* Iterates over the probes of @watch. The loop body may free the current probe. */
 #define FOR_EACH_PROBE(probe_, watch) FOR_EACH_SAFE (struct probe, probe_, &(watch)->probes, link)
 
 static void wake_at(struct pawli_primary_watch *watch, int64_t at_ns)
@@ -85,7 +93,10 @@ static void switch_to_host(struct pawli_watched_host *host)
     pawli_conn_retarget(pawli_node_conn(host->watch->node), host->endpoint);
 }
 
-/* One attempt tries every host. If the first attempt finds a replica, it goes on for a while. */
+/* Called when a dial has failed. Moves to the next host, and returns true if the same connection
+ * attempt should continue. Each attempt tries every host once. If the first attempt of an outage
+ * finds a replica, it keeps dialing for a while, because a load balancer may lead to the primary
+ * next time. */
 static bool redial(struct pawli_dialer *dialer, void *arg)
 {
     struct pawli_primary_watch *watch = arg;
@@ -121,15 +132,17 @@ static bool is_node_server(const struct pawli_primary_watch *watch, const struct
     return probe->run_id[0] != '\0' && strcmp(probe->run_id, watch->node->server.run_id) == 0;
 }
 
-/* Without run ids, the addresses of one name count as one server. */
+/* Returns true if @probe has found a primary other than the node's server. If the probed server
+ * reveals no run id, all addresses of the node's host name are assumed to be the same server. */
 static bool is_other_primary(const struct pawli_primary_watch *watch, const struct probe *probe)
 {
     return probe->primary && pawli_node_is_up(watch->node) && !is_node_server(watch, probe) &&
            (probe->run_id[0] != '\0' || probe->host != watch->current);
 }
 
-/* INFO has both the run id and the role. If the run id is unknown, the server has refused INFO, so
- * read the role from HELLO, which no ACL can deny. */
+/* Returns the command that asks a server for its role, normally INFO replication. An empty @run_id
+ * shows that the server refuses INFO, so HELLO is used, which no ACL can deny. A sharding proxy is
+ * asked for the run id of a shard instead. */
 static const char *const *role_query(const struct pawli_primary_watch *watch, const char *run_id)
 {
     static const char *const info[] = { "INFO", "replication" }, *const hello[] = { "HELLO", "2" };
@@ -151,7 +164,8 @@ static void poll_role(struct probe *probe)
 
     if (!probe->open || conn->state != PAWLI_CONN_READY || conn->reply_deadline_ns != PAWLI_NEVER)
         return;
-    /* If memory runs out, the missing reply causes a reconnect. */
+    /* An allocation failure needs no handling here: the command is then not sent, its reply times
+     * out, and the connection is opened again. */
     (void)pawli_command_append(&conn->out, role_query_len(watch), role_query(watch, probe->run_id));
     pawli_conn_expect_reply(conn, pawli_boot_ns());
     pawli_conn_flush(conn);
@@ -166,7 +180,8 @@ static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-/* A server that does not reveal its role counts as a primary. */
+/* Records the role that a probed server has reported. A server that refuses to reveal its role
+ * counts as a primary, because overlooking a second primary could give a lock two holders. */
 static int read_role(struct pawli_conn *conn, const redisReply *reply)
 {
     struct probe *probe = PAWLI_CONTAINER(conn, struct probe, conn);
@@ -184,8 +199,9 @@ static int read_role(struct pawli_conn *conn, const redisReply *reply)
     } else if (pawli_redis_error_kind(reply->str) != PAWLI_ERROR_BUSY) {
         probe->primary = true;
     }
-    /* The node may be dialing another host that does not reply. This one has just become the
-     * primary, so do not wait for that timeout. */
+    /* The probed host has just become the primary while the node is disconnected. Switch to it at
+     * once: the node may be dialing a host that does not reply, and would first wait for that
+     * timeout. */
     if (probe->primary && !was_primary && !pawli_node_is_up(watch->node) &&
         probe->host != watch->current)
         switch_to_host(probe->host);
@@ -211,7 +227,8 @@ static void set_probe_open(struct probe *probe, bool open)
                                                       .argument = "server",
                                                       .check = read_run_id };
     struct pawli_conn *conn = &probe->conn;
-    /* A listed host that is down deserves a warning. localhost often has an unused IPv6 address. */
+    /* Warn of a failed connection only if the URL lists several hosts. Never warn for localhost,
+     * which often has an IPv6 address on which nothing listens. */
     bool is_listed = probe->host->watch->n_hosts > 1 && !probe->is_sample &&
                      strcmp(probe->host->endpoint->host, "localhost") != 0;
 
@@ -238,7 +255,7 @@ static void add_probe(struct pawli_watched_host *host, const struct pawli_addres
     struct probe *probe = calloc(1, sizeof *probe);
 
     if (probe == NULL)
-        return; /* the next lookup tries again */
+        return; /* out of memory: the next DNS lookup adds the missing probes */
     *probe = (struct probe){
         .host = host, .address = *address, .is_sample = is_sample, .pending = true
     };
@@ -264,8 +281,9 @@ static bool has_address(const struct pawli_watched_host *host, const struct pawl
     return false;
 }
 
-/* Gives each address of a host one probe. If the host has addresses of the node's family, those of
- * the other family are taken for the same servers. */
+/* Updates the probes of @host after a DNS lookup, so that each address in @list has one. If the
+ * host has both IPv4 and IPv6 addresses, only the family that the node uses is probed. The other
+ * family is assumed to lead to the same servers. */
 static void set_addresses(struct pawli_watched_host *host, const struct pawli_address *list)
 {
     struct pawli_primary_watch *watch = host->watch;
@@ -292,7 +310,8 @@ static void set_addresses(struct pawli_watched_host *host, const struct pawli_ad
     }
 }
 
-/* A failed lookup changes nothing: locks must keep working during a DNS outage. */
+/* Updates the addresses of @host from a DNS lookup. A failed lookup keeps the old addresses,
+ * because locks must keep working during a DNS outage. */
 static void apply_lookup(struct pawli_watched_host *host, const struct pawli_resolve *lookup)
 {
     const char *reason;
@@ -317,8 +336,9 @@ static bool is_resolving(const struct pawli_watched_host *host)
     return host->lookup != NULL && !pawli_resolve_is_done(host->lookup);
 }
 
-/* A lookup that is still running stands for this round too. But if the round is late, this process
- * was paused, and the lookup may have got its result before that. So it is replaced. */
+/* Starts a DNS lookup for each host whose previous lookup has finished. A lookup that is still
+ * running counts as part of the new round, unless this round is so late that the process must have
+ * been paused. Its result could then be from before the pause, so it is started again. */
 static void start_lookups(struct pawli_primary_watch *watch)
 {
     int64_t interval_ms = watch->topology->has_recovery ? LOOKUP_MS : LOOKUP_WITHOUT_RECOVERY_MS;
@@ -332,7 +352,8 @@ static void start_lookups(struct pawli_primary_watch *watch)
             continue;
         pawli_resolve_free(host->lookup);
         host->lookup = NULL;
-        /* A lookup that cannot start has failed. */
+        /* Treat a lookup that cannot start like one that has failed: the old addresses stay
+         * valid. */
         if (pawli_resolve_start(watch->topology->config->loop, host->endpoint->host,
                                 host->endpoint->port, on_resolved, host, &host->lookup) < 0)
             host->resolved = watch->lookups_started;
@@ -344,9 +365,10 @@ static int64_t lookup_overdue_ns(const struct pawli_primary_watch *watch)
     return watch->lookups_started.boot_ns + SETTLE_NS;
 }
 
-/* In a DNS outage, a lookup can take many seconds to fail, and locks must keep working meanwhile.
- * So an overdue lookup counts as failed. After a pause it does not: the name may have moved long
- * ago, and only a lookup that has ended lets the client go on. */
+/* Treats a DNS lookup that is overdue as failed, which keeps the old addresses valid. In a DNS
+ * outage, a lookup can take many seconds to fail, and locks must keep working meanwhile. This does
+ * not apply after a pause of the process: the name may have moved long ago, so the client must wait
+ * for the lookup to end. */
 static void count_overdue_lookup(struct pawli_watched_host *host)
 {
     if (is_resolving(host) && pawli_boot_ns() >= lookup_overdue_ns(host->watch) &&
@@ -354,9 +376,9 @@ static void count_overdue_lookup(struct pawli_watched_host *host)
         host->resolved = host->watch->lookups_started;
 }
 
-/* The dialer has resolved the name itself. It may have used an old result, or the process may have
- * been paused since. The watch's own lookups vouch for the address only if they had found it too.
- */
+/* Adopts the DNS lookup with which the node has just connected. That lookup can be old: the dialer
+ * may have reused it, or the process may have been paused since. So host->resolved is set to the
+ * start of that lookup, unless a newer lookup of the watch has found the same address. */
 static void apply_dialer_lookup(struct pawli_watched_host *host, const struct pawli_dialer *dialer)
 {
     struct pawli_instant started;
@@ -383,8 +405,9 @@ static void restart_probes(struct pawli_primary_watch *watch)
     watch->settle_ns = pawli_boot_ns() + SETTLE_NS;
 }
 
-/* A shard can fail over while the connection to the proxy lasts. With its old run id, every other
- * address would look like a second primary. Returns whether the run id has changed. */
+/* Behind a sharding proxy, updates the run id of the shard that identifies the store. Returns true
+ * if it has changed. The shard can fail over while the connection to the proxy stays open. Compared
+ * with the old run id, every other proxy address would then look like a second primary. */
 static bool update_shard_id(struct pawli_primary_watch *watch, const redisReply *reply)
 {
     char run_id[PAWLI_RUN_ID_SIZE];
@@ -418,8 +441,9 @@ static void on_role_checked(struct pawli_request *req)
     watch->warned = watch->conflict;
 }
 
-/* After a planned failover, a probe finds the new primary before the node has noticed its own
- * demotion. So ask the node's server for its role before reporting two primaries. */
+/* Asks the node's own server whether it is still the primary. After a planned failover, a probe
+ * finds the new primary before the node has noticed its server's demotion. That case needs a
+ * reconnect, not a warning about two primaries. */
 static void check_own_role(struct pawli_primary_watch *watch)
 {
     if (watch->checking_role)
@@ -454,13 +478,17 @@ static void set_conflict(struct pawli_primary_watch *watch, const struct probe *
         check_own_role(watch);
 }
 
-/* A process that was paused while its host name moved would still use the old primary, and its
- * first request would come before the overdue lookup. So a lookup confirms the node only for a
- * limited time. model: trust/lookup */
+/* Sets until when the node may grant and renew locks. With two primaries, it may not at all. With a
+ * host name and a recovery period, it may only for PROOF_NS after a DNS lookup. Without that limit,
+ * a process that was paused while the name moved would get a lock from the old primary before its
+ * next lookup.
+ * model: trust/lookup */
 static void update_tenure(struct pawli_primary_watch *watch, bool is_connecting)
 {
     struct pawli_node *node = watch->node;
-    /* The store adopts the period of other clients only once the connection has been reported. */
+    /* A client without recovery_period adopts the period that it finds on the server, but only
+     * after the connection has been reported to the store. Until then, use what the handshake has
+     * found. */
     bool has_recovery =
         watch->topology->has_recovery || (is_connecting && node->server.recovery_period_ms > 0);
 
@@ -479,7 +507,8 @@ static void update_tenure(struct pawli_primary_watch *watch, bool is_connecting)
     }
 }
 
-/* Opens and closes the probes. Returns one that has found another primary, or NULL. */
+/* Opens the probes of other servers, closes those of the node's own server, and updates `settled`.
+ * Returns a probe that has found a second primary, or NULL. */
 static const struct probe *update_probes(struct pawli_primary_watch *watch)
 {
     bool is_alone = watch->n_hosts == 1 && watch->probes.next == watch->probes.prev;
@@ -497,10 +526,13 @@ static const struct probe *update_probes(struct pawli_primary_watch *watch)
             free_probe(probe);
             continue;
         }
-        if (is_own) { /* If the node moves on, this stands until the probe finds otherwise. */
+        if (is_own) {
+            /* Record the node's own server as a primary. If the node moves to another server, this
+             * one keeps counting as a primary until its probe finds otherwise. */
             probe->primary = true;
             memcpy(probe->run_id, watch->node->server.run_id, sizeof probe->run_id);
-            watch->moved &= probe->host != watch->current; /* a name may rotate among addresses */
+            /* A host name that rotates among the addresses of one server has not moved. */
+            watch->moved &= probe->host != watch->current;
         }
         set_probe_open(probe, !is_own && (pawli_node_is_up(watch->node) || !is_alone));
         watch->settled &= !(in_time && probe->pending);
@@ -517,8 +549,8 @@ static void apply_probe_results(struct pawli_primary_watch *watch)
     bool was_confirmed = pawli_node_is_confirmed(watch->node);
     const struct probe *other = update_probes(watch);
 
-    /* The name has moved away from the node's server. That server may stay a writable primary, so
-     * no error would ever end the connection: end it here. */
+    /* The host name no longer leads to the node's server, so reconnect. The old server may stay a
+     * writable primary, in which case no error would ever end the connection. */
     if (watch->moved && pawli_node_is_up(watch->node) && (watch->settled || other != NULL)) {
         pawli_conn_log(pawli_node_conn(watch->node), PAWL_LOG_WARN,
                        "%s has a new address; reconnecting", watch->current->endpoint->host);
@@ -592,7 +624,8 @@ void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
         watch->proof = (struct pawli_instant){ 0 };
         choose_role_query(watch);
         apply_dialer_lookup(watch->current, dialer);
-        /* The handshake may have turned the recovery period on, which needs frequent lookups. */
+        /* Resolve the host name again soon. The client may adopt a recovery period from this
+         * handshake, and then grants locks only shortly after a DNS lookup. */
         if (is_host_name(watch->current->endpoint))
             watch->lookup_ns = MIN(watch->lookup_ns, pawli_after_ns(LOOKUP_MS));
     }
@@ -655,7 +688,8 @@ void pawli_primary_watch_start(struct pawli_primary_watch *watch,
         node->tenure.margin_ms = MARGIN_MS;
         watch->lookup_ns = pawli_boot_ns() + LOOKUP_MS * PAWLI_NS_PER_MS;
     }
-    if (n_endpoints > 1) { /* the node itself resolves only one */
+    if (n_endpoints > 1) {
+        /* Resolve all hosts for their probes. The node resolves only the host that it dials. */
         watch->settle_ns = pawli_boot_ns() + SETTLE_NS;
         start_lookups(watch);
     }

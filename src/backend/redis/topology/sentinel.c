@@ -1,5 +1,6 @@
-/* One primary whose address comes from Redis Sentinel. This file polls all sentinels, and connects
- * and confirms the node as sentinel_rules.h decides. */
+/* The topology of a single primary whose address comes from Redis Sentinel. This file polls all
+ * sentinels; each reply is a "vote" for a primary. The rules in sentinel_rules.h then decide which
+ * server the node connects to, and for how long it may grant locks. */
 #include <stdarg.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -43,21 +44,26 @@
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)
 #define OUTAGE_POLL_NS (200 * PAWLI_NS_PER_MS)
-/* A vote is valid for 2 s from its request. If a poll waited for the previous reply, replies of 1 s
- * would leave gaps between the votes. */
+/* The most unanswered polls per sentinel. Polls overlap because a sentinel's vote is valid only for
+ * 2 s after the poll was sent. If each poll waited for the previous reply, a round trip of over 1 s
+ * would leave gaps without a valid vote. */
 #define POLLS_IN_FLIGHT_MAX 8
 #define PEERS_POLL_NS (1000 * PAWLI_NS_PER_MS)
-/* The sentinels report a failover. This poll only finds a new replication ID of the same primary.
- */
+/* How often the primary itself is polled, to keep its recovery marker up to date. That can be rare:
+ * the sentinels report failovers, so this poll only has to notice a new replication ID of the same
+ * primary. */
 #define MARKER_POLL_NS (10000 * PAWLI_NS_PER_MS)
-/* A default lease may have only 20 s left, and the failover needs some of that. */
+/* The highest down-after-milliseconds that causes no warning. When the primary fails, a default
+ * lease of 30 s may have only 20 s left, and the failover must be both detected and completed in
+ * that time. */
 #define DOWN_AFTER_MAX_MS 15000
 
 #define HOW_TO_FORGET                                                                              \
     "If these are gone for good, run SENTINEL RESET on the others, one at a time, 10 s apart: %s"
 
-/* The sentinels that one of them counts, although neither it nor this client can reach them. They
- * may only be cut off, and elect another primary. So only an operator can remove them. */
+/* The peers that one sentinel still lists, although neither it nor this client can reach them. They
+ * still count in the size of the majority, because they may only be cut off and could elect another
+ * primary. Only an operator can remove them, with SENTINEL RESET. */
 struct dead_peers {
     size_t count;
     char addresses[160];
@@ -67,13 +73,16 @@ struct sentinel {
     struct service *service;
     struct pawli_conn conn;
     enum { EXPECT_EPOCH, EXPECT_PEERS, EXPECT_ADDRESS } expect;
-    struct pawli_instant polls[POLLS_IN_FLIGHT_MAX]; /* their send times, the oldest first */
+    /* Send times of the unanswered polls, oldest first. */
+    struct pawli_instant polls[POLLS_IN_FLIGHT_MAX];
     size_t n_polls;
-    struct pawli_voter *voter;            /* in the service's election */
-    struct pawli_vote next_vote;          /* of the oldest poll in flight */
-    char announced_id[PAWLI_RUN_ID_SIZE]; /* by its peers; "" if the URL lists it */
+    struct pawli_voter *voter;   /* this sentinel's entry in service->election */
+    struct pawli_vote next_vote; /* assembled from the replies to the oldest poll in flight */
+    /* The id under which the other sentinels have announced this one. "" for a sentinel from the
+     * URL. */
+    char announced_id[PAWLI_RUN_ID_SIZE];
     struct dead_peers dead;
-    int64_t listed_ns; /* when it last listed its peers */
+    int64_t listed_ns; /* when this sentinel last replied to SENTINEL SENTINELS */
 };
 
 struct service {
@@ -82,10 +91,10 @@ struct service {
     struct pawli_conn_config config;
     struct pawli_node *node;
     struct pawli_node_events events;
-    struct pawli_tenure *tenure; /* of the node */
-    bool discovered;             /* the node has an address */
-    bool tried_peers;            /* the addresses that a sentinel announces are in use */
-    bool lapsed;                 /* the end of the tenure has been reported */
+    struct pawli_tenure *tenure; /* points to node->tenure: until when the node may grant locks */
+    bool discovered;  /* the sentinels have named a primary, so the node has an address */
+    bool tried_peers; /* the client has begun to dial the peers that the sentinels announce */
+    bool lapsed;      /* no majority confirms the primary any more, and the store has been told */
     struct pawli_election election;
     struct pawli_marker_watch marker_watch;
     struct pawli_pipeline_call list_links;
@@ -97,9 +106,12 @@ struct service {
     struct pawl_client_options sentinel_opts;
     struct pawli_credentials sentinel_credentials;
     struct pawli_conn_config sentinel_config;
-    bool shares_password; /* a sentinel that asks for one gets that of the data servers */
-    struct pawli_conn_config login_config; /* for those; a shallow copy of sentinel_config */
-    struct sentinel *sentinels[PAWLI_SENTINELS_MAX]; /* one for each voter */
+    /* If a sentinel requires a password, retry with that of the data servers. */
+    bool shares_password;
+    /* A shallow copy of sentinel_config with the credentials of the data servers. With
+     * shares_password, it is used for the sentinels that require a password. */
+    struct pawli_conn_config login_config;
+    struct sentinel *sentinels[PAWLI_SENTINELS_MAX]; /* in the same order as election.voters */
 };
 
 static struct sentinel *add_sentinel(struct service *service,
@@ -110,7 +122,7 @@ static struct service *service_of(struct pawli_topology *topology)
     return PAWLI_CONTAINER(topology, struct service, base);
 }
 
-/* A text that does not fit ends with an ellipsis. */
+/* Appends formatted text to the string in @text. If it does not fit, the result ends with "...". */
 __attribute__((format(printf, 3, 4))) static void append_text(char *text, size_t size,
                                                               const char *format, ...)
 {
@@ -154,7 +166,8 @@ static bool has_all_votes(const struct service *service)
     return find_address(service, total_sentinels(service)) != NULL;
 }
 
-/* Returns the longest list of any sentinel that replies, or NULL if no sentinel is dead. */
+/* Returns the longest list of dead peers that any reachable sentinel reports, or NULL if no
+ * sentinel is dead. */
 static const struct dead_peers *find_dead_peers(const struct service *service)
 {
     const struct dead_peers *longest = NULL;
@@ -194,8 +207,9 @@ static void report_discovery_failure(struct service *service)
     char detail[PAWLI_REDIS_DETAIL];
 
     if (count_status(service, 0) > 0) {
-        /* The other sentinels of the URL may have been replaced. The next poll finds the new ones.
-         */
+        /* Some sentinels reply, but too few agree. Report that only after their peers have been
+         * tried: the URL's other sentinels may have been replaced, and the next poll finds the new
+         * ones. */
         if (service->tried_peers)
             pawli_conn_set_down(conn, PAWL_ENOTREADY, service->tenure->detail);
         return;
@@ -210,7 +224,9 @@ static void report_discovery_failure(struct service *service)
     pawli_conn_set_down(conn, chosen->voter->status, detail);
 }
 
-/* While the node is down, the process that it will reach is unknown. */
+/* Returns true if no majority of sentinels currently confirms the primary. While the node is
+ * disconnected, only the expiry is checked, because the run id of the server that it will reach is
+ * unknown. */
 static bool is_unconfirmed(const struct service *service)
 {
     if (pawli_node_is_up(service->node))
@@ -232,10 +248,14 @@ static void follow_address(struct service *service, const struct pawli_vote *vot
     service->tenure->epoch = vote->epoch;
     service->tenure->until_ns = service->base.has_recovery ? 0 : PAWLI_NEVER;
     conn->dialer.unreachable_hint = PAWLI_ANNOUNCED_BY("Sentinel");
-    /* This drops the connection even for the same address: no reply of an earlier epoch counts. */
+    /* Reconnect even if only the epoch has changed and the address is the same. Another server may
+     * have been the primary in between, so replies to requests from the earlier epoch must not be
+     * used. */
     pawli_conn_retarget(conn, &vote->primary);
 }
 
+/* Extends the time in which the node may grant locks, if a majority of sentinels agrees on the
+ * primary's run id. */
 static void follow_process(struct service *service)
 {
     struct pawli_election *election = &service->election;
@@ -254,8 +274,10 @@ static void follow_process(struct service *service)
         memcpy(service->tenure->run_id, election->run_id, sizeof service->tenure->run_id);
         pawli_node_confirm(node, election->confirmed, PAWLI_VOTE_VALID_NS);
     }
-    /* Either the address has passed to another process, or the sentinels have not yet noticed a
-     * restart. This client's DNS may lag behind theirs, so one reconnect may not be enough. */
+    /* Reconnect if the node's server has a different run id than the sentinels name. Either the
+     * address has passed to a new process, or the sentinels have not yet noticed a restart. With a
+     * recovery period, repeat this every 2 s, because this client's DNS may lag behind that of the
+     * sentinels. */
     if (pawli_node_is_up(node) && !pawli_node_may_be_process(node, election->run_id) &&
         (is_new || is_retry_due)) {
         pawli_conn_log(conn, is_new ? PAWL_LOG_WARN : PAWL_LOG_DEBUG,
@@ -271,8 +293,10 @@ static void follow_primary(struct service *service)
     bool must_decide = !service->discovered && count_status(service, PAWLI_CONNECTING) == 0;
     bool was_confirmed = pawli_node_is_confirmed(service->node);
 
-    describe_missing_majority(service); /* for when the node is not confirmed */
-    /* Without a recovery period nothing relies on a majority, so a client can start without one. */
+    /* Prepare the message that requests fail with whenever the primary is not confirmed. */
+    describe_missing_majority(service);
+    /* Without a recovery period, no guarantee depends on a majority of sentinels. So a new client
+     * that finds no majority uses the primary that any one sentinel names. */
     if (address == NULL && must_decide && !service->base.has_recovery)
         address = find_address(service, 1);
     if (address == NULL) {
@@ -299,9 +323,10 @@ static void report_lapse(struct service *service)
 
 /* ---- The sentinels' connections to the primary ----
  *
- * A new client cannot learn from the sentinels for how long they have named the same process,
- * beyond their last INFO. Its first lock on an idle server would then wait for a whole recovery
- * period. But the server knows for how long the sentinels have been connected to it. */
+ * The time for which a server process has been the primary counts toward its recovery period. But
+ * the sentinels' replies only prove the time since their last INFO, at most 10 s. A new client's
+ * first lock would then wait for a recovery even on a server that has long been idle. CLIENT LIST
+ * on the primary proves more: it shows for how long the sentinels have been connected. */
 
 static int encode_list_links(struct pawli_pipeline_call *call, struct pawli_buf *out)
 {
@@ -328,8 +353,10 @@ static void on_list_links_failure(struct pawli_pipeline_call *call, int code)
     pawli_pipeline_set_paused(call->pipeline, false);
 }
 
-/* CLIENT LIST is slow on a busy server. Only a new client needs it, and only if no script has run
- * in this server process yet. */
+/* Called when the node connects or fails. May send CLIENT LIST, to learn for how long the sentinels
+ * have been using this server. That command is slow on a busy server, so it is sent only on the
+ * client's first connection, and only if this server process has not written a recovery marker
+ * yet. */
 static void on_node_state(void *arg, struct pawli_node *node, int code)
 {
     struct service *service = arg;
@@ -344,15 +371,17 @@ static void on_node_state(void *arg, struct pawli_node *node, int code)
                                                             .on_failure = on_list_links_failure,
                                                             .pipeline = &node->pipeline };
         pawli_pipeline_set_paused(&node->pipeline, true);
-        pawli_pipeline_resend(&service->list_links); /* ahead of the held requests */
+        /* Bypass the paused queue: the lock requests need the result of CLIENT LIST. */
+        pawli_pipeline_resend(&service->list_links);
     }
     service->events.state(service->events.arg, code, pawli_node_detail(node));
 }
 
 /* ---- Polling ----
  *
- * During a failover, MASTER pairs the new epoch with the old address, so the address comes from a
- * second command. In this order, an address is never older than its epoch. */
+ * A poll reads the epoch with SENTINEL MASTER, and then the address with GET-MASTER-ADDR-BY-NAME.
+ * The first command is not enough, because during a failover it pairs the new epoch with the old
+ * address. With this order, the address is never older than the epoch. */
 
 static struct sentinel *sentinel_of(struct pawli_conn *conn)
 {
@@ -382,7 +411,8 @@ static int encode_peers_query(struct pawli_conn *conn)
     return encode_query(conn, "SENTINELS");
 }
 
-/* Returns -1 if the field is missing or out of range. */
+/* Returns the value of a numeric field in a sentinel's reply, or -1 if it is missing or out of
+ * range. */
 static int64_t number_field(const redisReply *reply, const char *name)
 {
     const char *text = pawli_reply_field(reply, name);
@@ -404,8 +434,9 @@ static bool parse_address(const struct service *service, const char *host, const
     return true;
 }
 
-/* Votes are counted by the sentinel's id, which comes from INFO or from SENTINEL MYID. Either can
- * fail: MYID needs Redis 6.2, and the usual ACL for sentinel clients lacks INFO. */
+/* Reads the sentinel's id from INFO. The id keeps a sentinel with several addresses from voting
+ * twice. The handshake also tries SENTINEL MYID, because either command can fail: MYID needs Redis
+ * 6.2, and the usual ACL for sentinel clients lacks INFO. */
 static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
 {
     struct pawli_vote *vote = &sentinel_of(conn)->next_vote;
@@ -419,8 +450,9 @@ static int read_id(struct pawli_conn *conn, const redisReply *reply)
     struct pawli_vote *vote = &sentinel_of(conn)->next_vote;
     const char *announced_id = sentinel_of(conn)->announced_id;
 
-    /* The address of a replaced sentinel can pass to one of another deployment, whose service may
-     * have the same name. */
+    /* Reject a discovered sentinel whose id is not the one that its peers announced. Its address
+     * may have passed to a sentinel of another deployment, which could monitor a service of the
+     * same name and would vote for the wrong primary. */
     if (reply->type == REDIS_REPLY_STRING && announced_id[0] != '\0' &&
         strcmp(reply->str, announced_id) != 0)
         return pawli_conn_error(conn, PAWL_ECONNECT,
@@ -475,7 +507,8 @@ static int read_address(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-/* Once the table is full, a new sentinel replaces a discovered one that is down. */
+/* Connects to a sentinel that another one has announced, unless its address is already known. If
+ * the table of sentinels is full, it takes the place of a discovered sentinel that is down. */
 static void connect_to_peer(struct service *service, const struct pawli_endpoint *address,
                             const char *id)
 {
@@ -498,7 +531,8 @@ static void connect_to_peer(struct service *service, const struct pawli_endpoint
     pawli_conn_retarget(&peer->conn, address);
 }
 
-/* Whether the sentinel with this id replies to the client, at any address. */
+/* Returns true if the sentinel with this @id replies to the client's polls, at any of its
+ * addresses. */
 static bool is_voting(const struct service *service, const char *id)
 {
     for (size_t i = 0; i < service->election.n_voters; i++) {
@@ -517,7 +551,8 @@ static void add_dead_peer(struct dead_peers *dead, const struct pawli_endpoint *
     dead->count++;
 }
 
-/* Warns again only if more sentinels die, or after all have replied. */
+/* Warns that dead sentinels still count in the size of the majority. The warning is repeated only
+ * if more sentinels die, or if all of them have been reachable in between. */
 static void warn_of_dead_peers(struct sentinel *sentinel)
 {
     struct service *service = sentinel->service;
@@ -531,9 +566,9 @@ static void warn_of_dead_peers(struct sentinel *sentinel)
         majority(service), total_sentinels(service), service->name, sentinel->dead.addresses);
 }
 
-/* The addresses that sentinels announce often do not work from the client's network. If the URL
- * lists as many sentinels as exist, these addresses are therefore used only once a vote is missing.
- */
+/* Handles the reply to SENTINEL SENTINELS: records the dead peers, and connects to unknown ones.
+ * Announced addresses often do not work from the client's network. So if the URL lists as many
+ * sentinels as exist, these addresses are dialed only once a sentinel's vote is missing. */
 static int read_peers(struct pawli_conn *conn, const redisReply *reply)
 {
     struct sentinel *sentinel = sentinel_of(conn);
@@ -559,14 +594,16 @@ static int read_peers(struct pawli_conn *conn, const redisReply *reply)
         if (uses_peers)
             connect_to_peer(service, &address, id);
     }
-    /* A peer that has just been discovered is disconnected too, but not in two lists in a row. */
+    /* Warn only if two lists in a row have the same number of dead peers. A sentinel also lists a
+     * healthy peer as disconnected just after it has discovered that peer. */
     if (is_poll && sentinel->dead.count == n_dead_before)
         warn_of_dead_peers(sentinel);
     return 0;
 }
 
-/* While sentinels are being replaced, the client must find the new ones before the last old one
- * stops. So it does not wait until the majority is lost. */
+/* Returns true if the next poll should also ask @sentinel for its peers. That begins as soon as any
+ * vote is missing, and not only when the majority is lost. While sentinels are replaced one by one,
+ * the client must find the new ones before the last old one stops. */
 static bool needs_peers(const struct sentinel *sentinel)
 {
     const struct service *service = sentinel->service;
@@ -589,7 +626,8 @@ static void poll_sentinel(struct sentinel *sentinel)
     if (encode_query(conn, "MASTER") < 0)
         return;
     sentinel->polls[sentinel->n_polls++] = pawli_instant_now();
-    /* If memory runs out, the missing reply causes a reconnect. */
+    /* An allocation failure needs no handling here: the command is then not sent, its reply times
+     * out, and the connection is opened again. */
     (void)encode_address_query(conn);
     pawli_conn_expect_reply(conn, sentinel->polls[0].boot_ns);
 }
@@ -621,7 +659,8 @@ static int on_poll_reply(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-/* The handshake includes the first poll. */
+/* Called when the connection to a sentinel becomes ready or fails. The handshake includes the first
+ * poll, so a sentinel that is ready has already voted. */
 static void on_sentinel_state(struct pawli_conn *conn, int code)
 {
     struct sentinel *sentinel = sentinel_of(conn);
@@ -659,7 +698,8 @@ static void on_poll_timer(struct pawli_timer *timer)
 {
     struct service *service = PAWLI_CONTAINER(timer, struct service, poll_timer);
 
-    /* The engine shortens this timeout for a short lease, whose renewal needs the sentinels too. */
+    /* Copy the current command timeout of the data servers. The engine lowers it for a short lease,
+     * and the sentinels need the same limit, because a renewal depends on their votes. */
     service->sentinel_opts.command_timeout_ms = service->config.opts->command_timeout_ms;
     for (size_t i = 0; i < service->election.n_voters; i++)
         poll_sentinel(service->sentinels[i]);
@@ -732,7 +772,8 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
         const struct sentinel *sentinel = service->sentinels[i];
         const struct pawli_endpoint *address = &sentinel->conn.dialer.endpoint;
 
-        /* A discovered sentinel that the others have since forgotten is no fault. */
+        /* Do not report an unreachable sentinel that the URL does not list, if all current
+         * sentinels have voted. It has been removed from the deployment. */
         if (sentinel->voter->status != 0 && i >= service->election.n_listed &&
             has_all_votes(service))
             continue;
@@ -809,7 +850,8 @@ static const struct pawli_topology_ops service_ops = {
 
 /* ---- Opening ---- */
 
-/* Returns false if memory runs out. */
+/* Stores a copy of the URL parameter @name in *@ret_copy, or NULL if the URL lacks it. Returns
+ * false if memory runs out. */
 static bool take_copy(struct pawli_url *url, const char *name, const char **ret_copy)
 {
     const char *value = pawli_url_take(url, name);
@@ -818,8 +860,9 @@ static bool take_copy(struct pawli_url *url, const char *name, const char **ret_
     return value == NULL || *ret_copy != NULL;
 }
 
-/* Sentinels share the timeouts and certificate files of the data servers. Only in a connection
- * string do they share the password, as in StackExchange.Redis. */
+/* Reads the sentinel_* parameters of the URL. Connections to sentinels use the same timeouts and
+ * certificate files as those to data servers. They fall back to the same password only if the
+ * address is a StackExchange.Redis connection string, because that library does so. */
 static int take_sentinel_options(struct service *service, struct pawli_url *url)
 {
     struct pawl_client_options *opts = &service->sentinel_opts;
@@ -833,7 +876,8 @@ static int take_sentinel_options(struct service *service, struct pawli_url *url)
     copied &= take_copy(url, "sentinel_server_name", &opts->server_name);
     if (!copied)
         return PAWL_ENOMEM;
-    /* These two are only read while the topology is opened. */
+    /* password and password_env need no copy: they are read only while the topology is being
+     * opened, when the URL is still valid. */
     opts->password = pawli_url_take(url, "sentinel_password");
     opts->password_env = pawli_url_take(url, "sentinel_password_env");
     n_passwords =
@@ -870,7 +914,7 @@ static int configure(struct service *service, struct pawli_url *url)
     return 0;
 }
 
-/* Returns NULL if memory runs out. */
+/* Adds a sentinel to the service without connecting to it. Returns NULL if memory runs out. */
 static struct sentinel *add_sentinel(struct service *service, const struct pawli_endpoint *endpoint)
 {
     static const struct pawli_handshake_step steps[] = {
@@ -920,7 +964,9 @@ int pawli_sentinel_open(struct pawli_url *url, const struct pawli_store_env *env
         rc = configure(service, url);
     for (size_t i = 0; rc == 0 && i < url->n_endpoints; i++)
         rc = add_sentinel(service, &url->endpoints[i]) != NULL ? 0 : PAWL_ENOMEM;
-    if (rc == 0) /* Until discovery, the node's address only appears in messages. */
+    /* The node starts with the first sentinel's address as a placeholder for messages. It dials
+     * nothing until the sentinels have named the primary. */
+    if (rc == 0)
         service->node = pawli_node_new(&service->config, &url->endpoints[0], events, hook);
     if (service->node == NULL) {
         service_close(&service->base);

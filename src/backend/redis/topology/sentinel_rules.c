@@ -1,4 +1,4 @@
-/* See sentinel_rules.h for the four rules. */
+/* Counts the sentinels' votes for a primary. sentinel_rules.h explains the four rules. */
 #include "backend/redis/topology/sentinel_rules.h"
 
 #include <stdbool.h>
@@ -16,12 +16,14 @@
 /* A sentinel learns the primary's run id from INFO, which it sends at this interval. Neither a new
  * connection nor a failover makes it send one sooner. Source: sentinel.c of Redis 7. */
 #define INFO_PERIOD_MS 10000
-/* A sentinel reconnects within a second, and CLIENT LIST rounds the age of a connection. */
+/* The tolerance for the age of a sentinel's connection to the primary. A sentinel takes up to a
+ * second to reconnect, and CLIENT LIST rounds the age to whole seconds. */
 #define LINK_SLACK_MS 2000
 
 enum subject { ADDRESS, PROCESS };
 
-/* The sentinels that agree with a vote. The ages are the lowest of theirs. */
+/* How many sentinels agree with a vote, and the shortest times for which any of them has named that
+ * address and that process. */
 struct tally {
     size_t n_voters;
     int64_t address_age_ms;
@@ -32,17 +34,20 @@ struct tally {
 
 void pawli_vote_set_ages(struct pawli_vote *vote, int64_t role_reported_ms, int64_t info_refresh_ms)
 {
-    /* A sentinel resets this time, and forgets the run id, when it switches to another address. */
+    /* A sentinel resets role-reported-time, and forgets the run id, when it switches to another
+     * address. So it has named the current address for at least that time. */
     vote->address_age_ms = MIN(MAX(role_reported_ms, 0), INT32_MAX);
-    /* It has named this run id at least since its last INFO. If that was its first INFO after the
-     * switch, or came before the switch, it has named no other. */
+    /* The sentinel has named this run id at least since it last read INFO from the primary. If that
+     * was its first INFO after it switched to this address, or came before the switch, it cannot
+     * have named any other run id at this address. */
     vote->process_age_ms = MIN(MAX(info_refresh_ms, 0), vote->address_age_ms);
     vote->is_first_run_id =
         info_refresh_ms >= 0 && role_reported_ms - info_refresh_ms < INFO_PERIOD_MS;
 }
 
-/* During a failover, SENTINEL MASTER still describes the old primary. Its run id and its ages say
- * nothing about the new address. */
+/* If the address differs from the one in SENTINEL MASTER, a failover is in progress and that
+ * command has described the old primary. The run id and the ages from it are then discarded,
+ * because they say nothing about the new address. */
 void pawli_vote_set_address(struct pawli_vote *vote, const struct pawli_endpoint *primary)
 {
     if (pawli_endpoint_equal(primary, &vote->primary))
@@ -58,15 +63,17 @@ static bool is_valid(const struct pawli_vote *vote, struct pawli_instant now)
     return vote->primary.port != 0 && pawli_between_ns(vote->sent, now) < PAWLI_VOTE_VALID_NS;
 }
 
-/* The sentinels can choose the same server again after another one was the primary. Nothing from
- * its earlier tenure may count, so the same address in a new epoch is another primary. */
+/* Returns true if @vote names the address and the epoch that the client currently uses. The same
+ * address in a new epoch counts as a different primary, because another server may have been the
+ * primary and granted locks in between. */
 static bool is_followed(const struct pawli_election *election, const struct pawli_vote *vote)
 {
     return vote->epoch == election->epoch &&
            pawli_endpoint_equal(&vote->primary, &election->primary);
 }
 
-/* Returns the run id for which a vote counts, or "". */
+/* Returns the run id for which @vote counts, or "" if there is none. A vote without a run id, as
+ * just after a failover, counts for the promoted replica. */
 static const char *named_process(const struct pawli_election *election,
                                  const struct pawli_vote *vote)
 {
@@ -74,13 +81,16 @@ static const char *named_process(const struct pawli_election *election,
                                                                   : vote->run_id;
 }
 
-/* Whether no other process can have had the early votes. In epoch 0, there has been no failover. */
+/* Returns true if the votes without a run id, which sentinels give just after a failover, cannot
+ * have counted for a process other than @run_id. That holds if @run_id is the promoted replica, or
+ * if there has been no failover (epoch 0). */
 static bool had_early_votes(const struct pawli_election *election, const char *run_id)
 {
     return election->epoch == 0 || strcmp(run_id, election->promoted_run_id) == 0;
 }
 
-/* Returns for how long a sentinel's votes have counted for no other process. */
+/* Returns for how long the sentinel that gave @vote is known to have supported no other server
+ * process than it does now. */
 static int64_t named_for_ms(const struct pawli_election *election, const struct pawli_vote *vote)
 {
     return vote->is_first_run_id && had_early_votes(election, named_process(election, vote))
@@ -97,8 +107,9 @@ size_t pawli_election_size(const struct pawli_election *election, struct pawli_i
     for (size_t i = 0; i < election->n_voters; i++) {
         const struct pawli_voter *voter = &election->voters[i];
 
-        /* The vote of a sentinel that has just failed is still valid. If its count of the sentinels
-         * were dropped sooner, that one vote could be a majority. */
+        /* Use the total that a sentinel has reported for as long as its last vote is valid, even if
+         * its connection has just failed. Otherwise the total could shrink until that one vote is a
+         * majority. */
         if ((voter->status == 0 || is_valid(&voter->vote, now)) &&
             voter->vote.n_sentinels > (int64_t)total)
             total = (size_t)voter->vote.n_sentinels;
@@ -122,7 +133,8 @@ static bool agrees(const struct pawli_election *election, const struct pawli_vot
            (run_id[0] != '\0' && strcmp(named_process(election, other), run_id) == 0);
 }
 
-/* Counts the sentinels that have agreed with @vote in a poll that was sent no earlier. */
+/* Counts the different sentinels that agree with @vote. Only polls that were sent at or after
+ * @vote's poll count, so that all counted votes are valid for at least as long as @vote. */
 static struct tally count_votes(const struct pawli_election *election,
                                 const struct pawli_vote *vote, enum subject subject)
 {
@@ -145,7 +157,8 @@ static struct tally count_votes(const struct pawli_election *election,
     return tally;
 }
 
-/* Returns the latest valid vote with which @quorum sentinels agree, or NULL. */
+/* Returns the newest unexpired vote with which at least @quorum sentinels agree, or NULL. @subject
+ * says whether they must agree only on the address and epoch, or also on the run id. */
 static const struct pawli_vote *latest_vote(const struct pawli_election *election, size_t quorum,
                                             enum subject subject, struct pawli_instant now)
 {
@@ -167,7 +180,8 @@ const struct pawli_vote *pawli_election_find_address(const struct pawli_election
     return latest_vote(election, quorum, ADDRESS, now);
 }
 
-/* Returns the vote with which a majority names a process at the followed address, or NULL. */
+/* Returns a vote for the run id that a majority of sentinels names, provided that it is for the
+ * address and the epoch that the client uses. Otherwise returns NULL. */
 static const struct pawli_vote *find_process(const struct pawli_election *election,
                                              struct pawli_instant now)
 {
@@ -184,17 +198,20 @@ size_t pawli_election_count_supporters(const struct pawli_election *election)
     return followed.primary.port != 0 ? count_votes(election, &followed, ADDRESS).n_voters : 0;
 }
 
-/* ---- The age of the process that is followed ---- */
+/* ---- For how long the current process has been the primary ---- */
 
-/* Records that no other process has been named for @age_ms. model: trust/age */
+/* Records that the sentinels have named no other server process in the last @age_ms. A longer time
+ * that is already known is kept.
+ * model: trust/age */
 static void record_age(struct pawli_election *election, int64_t age_ms, struct pawli_instant now)
 {
     election->named_since_ns =
         MIN(election->named_since_ns, now.boot_ns - age_ms * PAWLI_NS_PER_MS);
 }
 
-/* Returns the age of the youngest connection of a sentinel, or -1 if there are fewer than
- * @n_needed. An older one may be from the time when the server was a replica. */
+/* Returns the age of the newest sentinel connection in @clients, a reply to CLIENT LIST, or -1 if
+ * there are fewer than @n_needed such connections. Only the newest counts, because an older one may
+ * date from when the server was still a replica. */
 static int64_t youngest_link_ms(const char *clients, size_t n_needed)
 {
     int64_t youngest_s = INT32_MAX;
@@ -217,8 +234,10 @@ void pawli_election_apply_links(struct pawli_election *election, const char *cli
 
     if (link_ms < 0)
         return;
-    /* If the sentinels connected when they began to name the address, they have named no other run
-     * id. Otherwise their votes may have counted for another process until their next INFO. */
+    /* If the sentinels have been connected to this process ever since they began to name its
+     * address, they have named no other run id there, and that whole time counts. Otherwise they
+     * may have kept naming another process until their first INFO on these connections, so subtract
+     * one INFO period. */
     if (link_ms + LINK_SLACK_MS >= election->address_age_ms &&
         had_early_votes(election, election->run_id))
         record_age(election, election->address_age_ms, now);
@@ -247,9 +266,11 @@ bool pawli_election_follow_address(struct pawli_election *election, const struct
     return true;
 }
 
-/* A failover promotes one replica. A process that takes over its address afterwards was never a
- * replica, even if it has loaded the same data. A former primary that takes it over has written the
- * recovery marker in an earlier epoch. model: trust/successor */
+/* A failover promotes exactly one replica, which must be told from other processes that take over
+ * its address later. A newly started process has never been a replica, even if it has loaded the
+ * same data. A former primary has written the recovery marker in an earlier epoch. Both are
+ * rejected.
+ * model: trust/successor */
 bool pawli_election_offer_promoted_replica(struct pawli_election *election,
                                            const struct pawli_preflight *server,
                                            struct pawli_instant now)
@@ -259,8 +280,9 @@ bool pawli_election_offer_promoted_replica(struct pawli_election *election,
     if (election->epoch == 0 || !server->was_promoted ||
         (server->wrote_marker && server->marker_epoch != election->epoch))
         return false;
-    /* SENTINEL RESET also makes a sentinel forget the run id. That must not bring back a successor
-     * that another process has replaced. */
+    /* Reject @server if a majority has already named another process in this epoch. SENTINEL RESET
+     * also leads to votes without a run id, and these must not bring back a promoted replica that
+     * has since been replaced. */
     if (election->has_process && strcmp(election->run_id, server->run_id) != 0)
         return false;
     memcpy(election->promoted_run_id, server->run_id, sizeof election->promoted_run_id);
@@ -268,7 +290,8 @@ bool pawli_election_offer_promoted_replica(struct pawli_election *election,
     return vote != NULL && strcmp(named_process(election, vote), server->run_id) == 0;
 }
 
-/* In a gap between two confirmations, the sentinels may have named another process. */
+/* Returns true if the primary has no earlier confirmation by a majority, or if that has expired. In
+ * such a gap, the sentinels may have named another process without this client noticing. */
 static bool follows_a_gap(const struct pawli_election *election, struct pawli_instant now)
 {
     return !election->has_process ||
@@ -295,7 +318,8 @@ enum pawli_named_process pawli_election_follow_process(struct pawli_election *el
     memcpy(election->run_id, named_process(election, vote), sizeof election->run_id);
     election->has_process = true;
     election->confirmed = vote->sent;
-    /* Another process has replaced the successor, so early votes must no longer count for it. */
+    /* If a majority names a process other than the promoted replica, that replica has been
+     * replaced. Votes without a run id must then no longer count for it. */
     if (strcmp(election->run_id, election->promoted_run_id) != 0)
         election->promoted_run_id[0] = '\0';
     return is_new ? PAWLI_NEW_PROCESS : PAWLI_SAME_PROCESS;

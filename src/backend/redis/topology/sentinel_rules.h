@@ -1,22 +1,25 @@
 /* Decides from the sentinels' votes which server a client may use, and for how long no other server
  * has been in use. These functions do no I/O and read no clock. sentinel.c polls the sentinels and
- * acts on the results. tests/unit/test_sentinel_rules.c has the tables of cases.
+ * acts on the results. tests/unit/test_sentinel_rules.c has tables of example cases.
  *
- * The epoch is Sentinel's configuration epoch, which each failover raises. A recovery is the time
- * in which a new primary grants no locks: see docs/protocol.md.
+ * A vote is a sentinel's reply to one poll, in which it names a primary. The client "follows" the
+ * primary that it currently uses. The epoch is Sentinel's configuration epoch, which each failover
+ * raises. A recovery is the time in which a new primary grants no locks: see docs/protocol.md.
  *
- * 1. Majority. An old primary can stay writable long after a failover, and a sentinel can be stale.
- *    So the client trusts a primary only for PAWLI_VOTE_VALID_NS after a majority has named it. Any
- *    two majorities share a sentinel, so all clients leave the old primary within that time after
- *    the first one has used the new primary.
+ * 1. Majority. An old primary can stay writable long after a failover, and a sentinel can be out of
+ *    date. So the client trusts a primary only for PAWLI_VOTE_VALID_NS after a majority has named
+ *    it. Any two majorities share a sentinel, so all clients leave the old primary within that time
+ *    after the first client has used the new one.
  * 2. Process. The client connects to the address that a majority names. But an address can pass to
  *    a new process without a failover, while the old process keeps serving its connections. So the
  *    client trusts only the process whose run id a majority names.
- * 3. Successor. After a failover, a sentinel knows no run id for up to 10 s. Such an early vote
- *    counts for the successor: the one process that the failover has promoted.
- * 4. Age. Time since the last possible grant on another server counts toward a recovery. A process
- *    may have run for long before it took over the address, so neither its uptime nor the age of
- *    the address proves that time. Only the time in which no other process was named does. */
+ * 3. Promoted replica. After a failover, a sentinel knows no run id for up to 10 s. Such an "early
+ *    vote" without a run id counts for one process only: the replica that the failover has
+ *    promoted.
+ * 4. Age. The time since another server could last grant a lock counts toward a recovery. A process
+ *    may have run for a long time before it took over the address, so neither its uptime nor the
+ *    age of the address proves that time. The only proof is the time in which the sentinels have
+ *    named no other process. */
 #ifndef PAWLI_REDIS_TOPOLOGY_SENTINEL_RULES_H
 #define PAWLI_REDIS_TOPOLOGY_SENTINEL_RULES_H
 
@@ -33,90 +36,110 @@
 #include "util/instant.h"
 
 #define PAWLI_SENTINELS_MAX (PAWLI_URL_ENDPOINTS_MAX + 16)
-/* How long a vote counts after its poll was sent. */
+/* For how long a sentinel's reply confirms the primary, counted from when the poll was sent. */
 #define PAWLI_VOTE_VALID_NS (PAWLI_FAILOVER_MARGIN_MS * PAWLI_NS_PER_MS)
 
-/* A sentinel's reply to one poll. */
+/* A vote: a sentinel's reply to one poll, in which it names the primary. */
 struct pawli_vote {
-    char id[PAWLI_RUN_ID_SIZE];    /* of the sentinel, which may have several addresses */
-    struct pawli_endpoint primary; /* the port is 0 if there has been no reply */
+    /* The sentinel's id, so that it counts once even with two addresses. */
+    char id[PAWLI_RUN_ID_SIZE];
+    struct pawli_endpoint primary; /* the primary's address; the port is 0 before the first reply */
     int64_t epoch;
-    char run_id[PAWLI_RUN_ID_SIZE]; /* of the primary; "" if the sentinel does not know it */
-    int64_t address_age_ms;         /* it has named this address for at least so long */
-    int64_t process_age_ms;         /* it has named this run id for at least so long */
-    bool is_first_run_id;           /* it has named no other run id at this address */
+    char run_id[PAWLI_RUN_ID_SIZE]; /* the primary's run id; "" if the sentinel does not know it */
+    int64_t address_age_ms;         /* the sentinel has named this address for at least this long */
+    int64_t process_age_ms;         /* the sentinel has named this run id for at least this long */
+    bool is_first_run_id; /* the sentinel has named no other run id since it chose this address */
     struct pawli_instant sent;
     int64_t n_sentinels;
     int64_t down_after_ms;
 };
 
-/* One address of a sentinel. */
+/* A sentinel, as reached at one address. A sentinel with two addresses has two voters, but its vote
+ * counts only once. */
 struct pawli_voter {
     int status; /* 0 if the last poll succeeded, PAWLI_CONNECTING at first, else an error */
-    struct pawli_vote vote; /* the latest */
+    struct pawli_vote vote; /* the sentinel's most recent reply */
 };
 
 struct pawli_election {
-    /* Kept up to date by the caller. */
+    /* The known sentinels and their latest votes. The caller keeps them up to date. */
     struct pawli_voter voters[PAWLI_SENTINELS_MAX];
     size_t n_voters;
-    size_t n_listed; /* the voters from the URL come first, and the discovered ones follow */
+    /* Number of sentinels in the URL; they precede the discovered ones in voters. */
+    size_t n_listed;
 
-    /* What the client follows. Zero at first, and changed only by the functions below. */
+    /* The primary that the client currently uses. These members start as zero, and only the
+     * functions below change them. */
     struct pawli_endpoint primary;
     int64_t epoch;
-    char promoted_run_id[PAWLI_RUN_ID_SIZE]; /* in this epoch; "" if it has not been found */
-    char run_id[PAWLI_RUN_ID_SIZE];          /* that a majority has named last */
-    bool has_process;                        /* that was at this address and in this epoch */
-    struct pawli_instant confirmed;          /* when the first poll of that majority was sent */
-    int64_t address_age_ms;                  /* according to that majority */
-    int64_t named_since_ns;                  /* no majority has named another process since then */
+    /* The run id of the replica that was promoted in this epoch, or "" if the client has not found
+     * it. Votes without a run id count for this process. */
+    char promoted_run_id[PAWLI_RUN_ID_SIZE];
+    char run_id[PAWLI_RUN_ID_SIZE]; /* the run id that a majority of sentinels has named last */
+    /* A majority has named run_id at the current address and in the current epoch. */
+    bool has_process;
+    /* The send time of the oldest poll in the last majority that named run_id. The client trusts
+     * the primary for PAWLI_VOTE_VALID_NS after this time. */
+    struct pawli_instant confirmed;
+    /* For how long all sentinels of the last majority had named the address. */
+    int64_t address_age_ms;
+    int64_t named_since_ns; /* since this time, no majority has named a process other than run_id */
 };
 
 /* ---- Reading a vote ---- */
 
-/* Sets the ages from the fields role-reported-time and info-refresh of SENTINEL MASTER. A missing
- * field is -1. */
+/* Sets for how long the sentinel has named the address and the run id in @vote. The arguments are
+ * the fields role-reported-time and info-refresh of SENTINEL MASTER, or -1 if a field is
+ * missing. */
 void pawli_vote_set_ages(struct pawli_vote *vote, int64_t role_reported_ms,
                          int64_t info_refresh_ms);
-/* Applies the reply to GET-MASTER-ADDR-BY-NAME, which comes after that to SENTINEL MASTER. */
+/* Sets the primary's address in @vote from the reply to GET-MASTER-ADDR-BY-NAME. Call it after the
+ * reply to SENTINEL MASTER has been stored in @vote. */
 void pawli_vote_set_address(struct pawli_vote *vote, const struct pawli_endpoint *primary);
 
 /* ---- Counting votes ---- */
 
-/* Returns the number of sentinels that exist, according to the URL and to the sentinels. */
+/* Returns the total number of sentinels, from which the majority is computed. It is the number in
+ * the URL, or the highest number that a sentinel reports if that is larger. */
 size_t pawli_election_size(const struct pawli_election *election, struct pawli_instant now);
 size_t pawli_election_majority(const struct pawli_election *election, struct pawli_instant now);
-/* Returns the latest valid vote with whose address and epoch @quorum sentinels agree, or NULL. */
+/* Returns the newest unexpired vote for an address and epoch on which at least @quorum sentinels
+ * agree, or NULL if there is none. */
 const struct pawli_vote *pawli_election_find_address(const struct pawli_election *election,
                                                      size_t quorum, struct pawli_instant now);
-/* Counts the sentinels whose latest vote, however old, is for the address that is followed. */
+/* Counts the sentinels whose latest vote, even if it has expired, names the address and the epoch
+ * that the client currently uses. */
 size_t pawli_election_count_supporters(const struct pawli_election *election);
 
 /* ---- Following the primary ---- */
 
-/* Follows the address and the epoch of @vote. Returns whether either has changed. */
+/* Makes the address and the epoch in @vote the ones that the client uses. Returns true if either
+ * has changed. */
 bool pawli_election_follow_address(struct pawli_election *election, const struct pawli_vote *vote);
-/* Lets early votes count for @server, which the client has reached at the address that it follows,
- * if that is the successor. Returns whether a majority then names @server. */
+/* Checks whether @server, which the client has reached at the primary's address, is the replica
+ * that the last failover promoted. If so, the votes of sentinels that know no run id yet count for
+ * it. Returns true if that is the case and a majority then names @server. */
 bool pawli_election_offer_promoted_replica(struct pawli_election *election,
                                            const struct pawli_preflight *server,
                                            struct pawli_instant now);
 
 enum pawli_named_process { PAWLI_NO_PROCESS, PAWLI_SAME_PROCESS, PAWLI_NEW_PROCESS };
 
-/* Follows the process that a majority names at the address that is followed. If there is one, the
- * client may use run_id for PAWLI_VOTE_VALID_NS after the instant in `confirmed`. */
+/* Looks for a run id that a majority of sentinels names at the current primary's address, and
+ * returns whether there is none, the same as before, or a new one. If there is one, the client may
+ * use the process election->run_id for PAWLI_VOTE_VALID_NS after election->confirmed. */
 enum pawli_named_process pawli_election_follow_process(struct pawli_election *election,
                                                        struct pawli_instant now);
 
-/* ---- The age of the process that is followed ---- */
+/* ---- For how long the current process has been the primary ---- */
 
-/* Raises the age by what the sentinels' connections prove. @clients is the reply of that process to
- * CLIENT LIST. */
+/* Uses the age of the sentinels' connections to prove that the current process has been the primary
+ * for longer than their votes show. This can raise pawli_election_age_ms(). @clients is that
+ * process's reply to CLIENT LIST. */
 void pawli_election_apply_links(struct pawli_election *election, const char *clients,
                                 struct pawli_instant now);
-/* Returns for how long no majority has named another process. */
+/* Returns for how long no majority of sentinels has named a primary other than the current process.
+ * This time counts toward the server's recovery period. */
 int64_t pawli_election_age_ms(const struct pawli_election *election, struct pawli_instant now);
 
 #endif

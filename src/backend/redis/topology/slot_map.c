@@ -1,5 +1,7 @@
-/* See slot_map.h. Each lookup is a short connection to the next known node, so that no single node
- * can keep a client on an outdated map. */
+/* Reads a cluster's slot map, and decides whether to accept it. See slot_map.h.
+ *
+ * A lookup is a short connection that sends CLUSTER SLOTS. Each one goes to the next known node, so
+ * that no single node can keep a client on an outdated map. */
 #include "backend/redis/topology/slot_map.h"
 
 #include <ctype.h>
@@ -27,9 +29,10 @@
 #include "util/map.h"
 #include "util/timers.h"
 
-/* Without a reply for this long, another node is tried in parallel. */
+/* If a node has not sent its slot map after this time, the next node is asked in parallel. */
 #define NEXT_NODE_MS 250
-/* How long a silent seed can delay a first map that too few other seeds support. */
+/* How long a new client waits for the other hosts of its URL, if fewer than a majority have
+ * confirmed the first slot map. */
 #define OTHER_SEEDS_MS 500
 #define MAX_NODES 4096
 
@@ -44,12 +47,14 @@ struct lookup {
     struct pawli_slot_reader *reader;
     struct pawli_list link;
     struct pawli_slot_map map;
-    int result; /* PAWLI_CONNECTING while it runs */
+    int result; /* PAWLI_CONNECTING while the lookup runs, then 0 or an error */
 };
 
 /* ---- Parsing ---- */
 
-/* An empty host stands for the host of the node that replied. */
+/* Builds @endpoint from an address that a cluster node has announced, and applies address_map. An
+ * empty @host means the host of @from, the node that replied. Returns false if the address is
+ * invalid. */
 static bool make_endpoint(const struct pawli_slot_reader *reader, const char *host, size_t len,
                           long long port, const struct pawli_endpoint *from,
                           struct pawli_endpoint *endpoint)
@@ -105,7 +110,8 @@ static bool has_id(const struct pawli_slot_map *map, uint64_t id)
     return false;
 }
 
-/* @node is [host, port, id, ...]. Returns 0 or PAWL_ENOMEM. */
+/* Adds a node's id to @map, unless it is already there. @node is an element of CLUSTER SLOTS:
+ * [host, port, id, ...]. Returns 0 or PAWL_ENOMEM. */
 static int add_id(struct pawli_slot_map *map, const redisReply *node, bool is_primary)
 {
     uint64_t id, *ids;
@@ -133,7 +139,8 @@ static int add_ids(struct pawli_slot_map *map, const redisReply *slots)
     return 0;
 }
 
-/* @node is [host, port, ...]. Returns its index in the map, or an error. */
+/* Adds a node's address to the lookup's map, unless it is already there. @node is an element of
+ * CLUSTER SLOTS: [host, port, ...]. Returns its index in map->nodes, or a negative error. */
 static int add_node(struct lookup *lookup, const redisReply *node)
 {
     struct pawli_slot_map *map = &lookup->map;
@@ -154,7 +161,8 @@ static int add_node(struct lookup *lookup, const redisReply *node)
     return (int)map->n_nodes++;
 }
 
-/* Skips a range without a usable address, which must not affect the other shards. */
+/* Adds one slot range from CLUSTER SLOTS to the lookup's map. A range whose primary has no usable
+ * address is skipped without an error, so that the other shards keep working. */
 static int add_range(struct lookup *lookup, const redisReply *range)
 {
     long long first, last;
@@ -202,8 +210,10 @@ static int check_slots(struct pawli_conn *conn, const redisReply *reply)
 
 /* ---- Telling clusters apart ---- */
 
-/* A node that is removed keeps its id, and can join another cluster. So one shared id is enough
- * only for a small cluster, in which no more may be left. A proxy may report no ids at all. */
+/* Returns true if two slot maps share enough node ids to be from the same cluster. Two ids are
+ * needed, because a removed node keeps its id and can join another cluster. With fewer than three
+ * primaries, one is enough, since no more may be left. If @known has no ids, as from some proxies,
+ * any map matches. */
 static bool is_same_cluster(const struct pawli_slot_map *known, const struct pawli_slot_map *other)
 {
     size_t n_needed = known->n_primaries >= 3 ? 2 : 1;
@@ -232,8 +242,9 @@ int pawli_slot_reader_check_member(const struct pawli_slot_reader *reader, struc
     return pawli_conn_error(conn, PAWL_ENOTREADY, "this node " IN_OTHER_CLUSTER);
 }
 
-/* For the first map, a seed that has not replied counts if the offer lists its address. With IP
- * addresses in the URL, one lookup is then enough. */
+/* Returns true if the URL's host number @seed is in the same cluster as the map @offer. Until a
+ * first map is accepted, a host that has not replied also counts if @offer lists its address. With
+ * IP addresses in the URL, a single reply then gives a majority. */
 static bool seed_supports_offer(const struct pawli_slot_reader *reader, size_t seed,
                                 const struct pawli_slot_map *offer)
 {
@@ -287,7 +298,8 @@ static void on_lookup_state(struct pawli_conn *conn, int code)
 {
     struct lookup *lookup = PAWLI_CONTAINER(conn, struct lookup, conn);
 
-    /* A connection cannot be destroyed from its own callback. */
+    /* Only record the result, and let the timer free the lookup. A connection must not be destroyed
+     * from its own callback. */
     lookup->result = code;
     if (code == 0)
         lookup->reader->is_slow = conn->dialer.is_slow;
@@ -316,7 +328,8 @@ static void free_lookups(struct pawli_slot_reader *reader)
 
 static void record_failure(struct pawli_slot_reader *reader, int code, const char *detail)
 {
-    /* A wrong password says more than another node that is down. */
+    /* Keep the most useful error. An unreachable node must not hide a more specific failure of
+     * another node, such as a wrong password. */
     if (reader->n_failures++ == 0 || code != PAWL_ECONNECT) {
         reader->error = code;
         (void)snprintf(reader->detail, sizeof reader->detail, "%s", detail);
@@ -374,7 +387,8 @@ static void start_lookup(struct pawli_slot_reader *reader, const struct pawli_en
         return;
     }
     pawli_conn_init(&lookup->conn, reader->config, endpoint);
-    /* A lookup has only one attempt, and a silent node does not delay the others. */
+    /* Use the longer timeouts for a slow server from the start, because a lookup has only one
+     * attempt. That delays nothing: if this node is silent, others are asked in parallel. */
     lookup->conn.dialer.is_slow = true;
     lookup->reader = reader;
     lookup->result = PAWLI_CONNECTING;
@@ -382,14 +396,16 @@ static void start_lookup(struct pawli_slot_reader *reader, const struct pawli_en
     lookup->conn.n_steps = 1;
     lookup->conn.on_state = on_lookup_state;
     lookup->conn.on_reply = on_lookup_reply;
-    /* One unreachable node is routine here. Only the first attempt at a seed logs a warning. */
+    /* A single unreachable node is normal in a cluster. So warn only for the first attempt at each
+     * host of the URL, and afterwards treat the error as already logged. */
     if (reader->next_node > reader->n_seeds)
         lookup->conn.logged_error = reader->error != 0 ? reader->error : PAWL_ECONNECT;
     pawli_list_append(&reader->lookups, &lookup->link);
     pawli_conn_retarget(&lookup->conn, endpoint);
 }
 
-/* Returns n_seeds if @endpoint is not a seed. */
+/* Returns the index of @endpoint among the hosts of the URL, or n_seeds if it is not one of
+ * them. */
 static size_t find_seed(const struct pawli_slot_reader *reader,
                         const struct pawli_endpoint *endpoint)
 {
@@ -408,7 +424,8 @@ static void adopt_map(struct pawli_slot_reader *reader, struct pawli_slot_map *m
     reader->replaced_ns = 0;
 }
 
-/* Frees the finished lookups. Returns true if one of them has replaced the map. */
+/* Evaluates and frees the lookups that have finished. Returns true if one of them has provided a
+ * new slot map of the known cluster. */
 static bool collect_lookups(struct pawli_slot_reader *reader)
 {
     FOR_EACH_SAFE (struct lookup, lookup, &reader->lookups, link) {
@@ -416,7 +433,8 @@ static bool collect_lookups(struct pawli_slot_reader *reader)
 
         if (lookup->result == PAWLI_CONNECTING)
             continue;
-        /* model: trust/map */
+        /* A map that shares node ids with the current one is accepted at once.
+         * model: trust/map */
         if (lookup->result == 0 && has_slots(&reader->map) &&
             is_same_cluster(&reader->map, &lookup->map)) {
             adopt_map(reader, &lookup->map);
@@ -431,19 +449,23 @@ static bool collect_lookups(struct pawli_slot_reader *reader)
         if (seed < reader->n_seeds)
             move_map(&reader->offers[seed], &lookup->map);
         free_lookup(lookup);
+        /* At startup, ask the URL's next host at once, so that a dead host causes no delay. */
         if (reader->next_node < reader->n_seeds)
-            reader->due_ns = 0; /* A dead seed must not delay the start. */
+            reader->due_ns = 0;
     }
     return false;
 }
 
-/* Whether every seed and every known node has been tried without success. */
+/* Returns true if every host of the URL and every known node has been asked without yielding an
+ * acceptable slot map. */
 static bool is_round_over(const struct pawli_slot_reader *reader)
 {
     return reader->n_failures >= count_candidates(reader) && pawli_list_empty(&reader->lookups);
 }
 
-/* Rule 1. Returns the offer to adopt, or NULL. */
+/* Returns the slot map that a new client should accept, or NULL if there is none yet (rule 1 in
+ * slot_map.h). A map that most hosts of the URL support is accepted at once. Otherwise the
+ * remaining hosts get OTHER_SEEDS_MS to contradict it. */
 static struct pawli_slot_map *choose_first_map(struct pawli_slot_reader *reader)
 {
     struct pawli_slot_map *offer = find_majority_offer(reader);
@@ -461,8 +483,11 @@ static struct pawli_slot_map *choose_first_map(struct pawli_slot_reader *reader)
                                                                                           : NULL;
 }
 
-/* Rule 3. Returns the offer to adopt, or NULL. The new cluster may be older than the leases of the
- * old one, so its own recovery does not protect them. model: trust/rebuilt */
+/* Returns the slot map of a rebuilt cluster once most hosts of the URL have reported it for a whole
+ * recovery period, and NULL until then (rule 3 in slot_map.h). The wait lets the leases of the old
+ * cluster expire. The new cluster's own recovery does not ensure that, because it may have ended
+ * long ago.
+ * model: trust/rebuilt */
 static struct pawli_slot_map *choose_rebuilt_map(struct pawli_slot_reader *reader)
 {
     struct pawli_slot_map *offer = find_majority_offer(reader);
@@ -477,7 +502,8 @@ static struct pawli_slot_map *choose_rebuilt_map(struct pawli_slot_reader *reade
     return pawli_boot_ns() - reader->replaced_ns >= wait_ms * PAWLI_NS_PER_MS ? offer : NULL;
 }
 
-/* Returns true if the offer of a seed has replaced the map. */
+/* Accepts the slot map from one of the URL's hosts as the first map, or as that of a rebuilt
+ * cluster, if the rules allow it. Returns true if it has done so. */
 static bool collect_offers(struct pawli_slot_reader *reader)
 {
     struct pawli_slot_map *offer =
@@ -504,7 +530,7 @@ static void on_timer(struct pawli_timer *timer)
     if (reader->due_ns <= pawli_boot_ns()) {
         if (reader->n_failures < count_candidates(reader))
             start_lookup(reader, next_candidate(reader));
-        else /* The lookups that are still running decide this round. */
+        else /* all nodes have been asked: only wait for the lookups that are still running */
             reader->due_ns = pawli_after_ns(NEXT_NODE_MS);
     }
     if (reader->due_ns != PAWLI_NEVER)

@@ -1,3 +1,4 @@
+/* Parses the URL parameters that all Redis topologies share. */
 #include "backend/redis/topology/topology.h"
 
 #include <stdbool.h>
