@@ -211,13 +211,16 @@ static const struct command *find_command(const char *word)
     for (size_t i = 0; i < sizeof commands / sizeof commands[0]; i++)
         if (strcmp(commands[i].name, word) == 0)
             return &commands[i];
-    if (strpbrk(word, ":=@") != NULL) /* probably a connection string without --url */
+    /* The word is probably a store address without --url, so keep its password out of the
+     * message. */
+    if (strpbrk(word, ":=@") != NULL)
         word = format_url(word);
     exit_usage(_("unknown command '%s'"), word);
 }
 
-/* Occupies closed standard descriptors so that a socket cannot reuse their numbers. The reversed
- * access mode keeps I/O on them failing, and O_CLOEXEC keeps them closed for the job. */
+/* Opens /dev/null in place of a closed stdin, stdout or stderr. Otherwise a socket could get that
+ * descriptor number, and messages would be written to it. The access mode is reversed so that I/O
+ * on the descriptor still fails, and O_CLOEXEC keeps it closed for the job. */
 static void fill_standard_fds(void)
 {
     for (int fd = 0; fd <= STDERR_FILENO; fd++)

@@ -15,7 +15,8 @@ cli_texts = custom_target('cli_texts.c',
   command: [python, files('../tools/po.py'), '@OUTPUT@', files('../po/zh_CN.po')],
   output: 'cli_texts.c')
 
-# The dashboard uses these too, so that it finds the same store and gives the same verdicts.
+# The dashboard also compiles these files, so that it reads the same configuration and judges the
+# health of a lock in the same way.
 cli_shared_sources = files(
   'common/lock_info.c',
   'common/options.c',

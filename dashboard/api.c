@@ -20,16 +20,18 @@
 #include "support/log.h"
 
 #define REPORT_TTL_MS 60000
-/* The pause after a scan is this many times as long, so scans take under 5 % of the time. */
+/* After a scan of the store, the next one waits this many times as long as the scan took. So the
+ * dashboard keeps the store busy for less than 5 % of the time. */
 #define PAUSE_FACTOR 20
-#define ASSUMED_SCAN_MS                                                                            \
-    750 /* stands for the scan before the first, and so limits the first pause */
+/* The pause between scans depends on the shorter of the last two. After the very first scan, this
+ * value stands in for the missing one, and so limits the first pause to 15 s. */
+#define ASSUMED_SCAN_MS 750
 #define PAGE_DEFAULT 100
 #define PAGE_MAX 10000
 
 enum urgency { URGENCY_MIN_HOLD, URGENCY_LEADER, URGENCY_HELD, URGENCY_WAITERS, URGENCY_PROBLEM };
 
-/* A lock, and the holder that represents it in the list. */
+/* One row of the lock list: a lock, and its least healthy holder, which is shown for it. */
 struct row {
     const struct pawl_lock_info *lock;
     const struct pawl_owner_info *holder;
@@ -42,18 +44,18 @@ struct cache {
     int64_t ttl_ms;
     pthread_mutex_t mutex; /* guards the members below */
     int64_t loaded_ms, expires_ms, duration_ms;
-    int64_t good_duration_ms; /* of the last scan that succeeded; 0 before the first */
+    int64_t good_duration_ms; /* duration of the last successful scan; 0 before the first */
     int64_t pause_ms;
     int result;
     char detail[512];
     struct pawl_lock_list *list;
-    struct row *rows; /* of that list, most urgent first */
+    struct row *rows; /* one row for each lock in `list`, the most urgent first */
     struct pawl_report *report;
 };
 
 struct totals {
     json_int_t locks, holders, waiters, longest_hold_ms, longest_wait_ms;
-    const struct pawl_lock_info *longest_held; /* may be NULL */
+    const struct pawl_lock_info *longest_held; /* the lock with the oldest hold, or NULL */
 };
 
 static const char *const severity_names[] = { "ok", "info", "skipped", "warn", "fail" };
@@ -61,7 +63,8 @@ static const char *const severity_names[] = { "ok", "info", "skipped", "warn", "
 static const struct settings *config;
 static struct pawl_client *client;
 static char redacted_url[1024];
-static const char *command_options; /* select the same store for the pawl command */
+/* Options such as --url, with which a suggested pawl command reaches the same store. */
+static const char *command_options;
 
 /* ==== Caches ==== */
 
@@ -136,8 +139,9 @@ static void cache_clear(struct cache *cache)
     cache->report = NULL;
 }
 
-/* Uses the shorter of the last two scans. One that met a stall of the store would otherwise freeze
- * the page for minutes, just when an operator needs it. */
+/* Sets the pause before the next scan, in proportion to the shorter of the last two scans. If only
+ * the last one counted, a single stall of the store would freeze the page for minutes, just when an
+ * operator needs it. */
 static void update_pause(struct cache *cache)
 {
     int64_t previous_ms = cache->good_duration_ms > 0 ? cache->good_duration_ms : ASSUMED_SCAN_MS;
@@ -146,7 +150,8 @@ static void update_pause(struct cache *cache)
     cache->good_duration_ms = MAX(cache->duration_ms, 1);
 }
 
-/* Errors are cached too, so that viewers do not multiply the load on a failing store. */
+/* Reloads the cache from the store if it has expired. Errors are cached too, so that many viewers
+ * do not multiply the load on a failing store. */
 static void cache_refresh(struct cache *cache)
 {
     int64_t start_ms = now_ms();
@@ -166,7 +171,8 @@ static void cache_refresh(struct cache *cache)
     }
 }
 
-/* ==== JSON. Running out of memory gives NULL, which ends as status 500. ==== */
+/* ==== Building JSON. Out of memory, these functions return NULL, and the reply is HTTP 500.
+ * ==== */
 
 static json_t *append_or_free(json_t *array, json_t *item)
 {
@@ -248,7 +254,9 @@ static struct totals compute_totals(const struct pawl_lock_list *list)
             continue;
         for (size_t j = 0; j < lock->holders_len; j++) {
             if (pawl_holder_state(lock, lock->holders[j]) == PAWL_HOLDER_MIN_HOLD) {
-                t.holders--; /* its work has ended */
+                /* Do not count a holder that has released the lock and remains only for its minimum
+                 * hold time. */
+                t.holders--;
             } else if (lock->holders[j]->held_ms > t.longest_hold_ms) {
                 t.longest_hold_ms = lock->holders[j]->held_ms;
                 t.longest_held = lock;
@@ -279,7 +287,8 @@ void reply_problem(struct http_request *request, unsigned status, const char *me
                     json_pack("{si so}", "status", (int)status, "message", text_json(message)));
 }
 
-/* Returns a query parameter from 0 to @max. Otherwise replies with status 400 and returns -1. */
+/* Returns the numeric query parameter @name, or @fallback if it is missing. If it is not a number
+ * from 0 to @max, replies with HTTP 400 and returns -1. */
 static long query_count(struct http_request *request, const char *name, long fallback, long max)
 {
     const char *text = http_query(request, name);
@@ -354,7 +363,8 @@ static void print_gauge(FILE *out, const char *name, double value, const char *h
                   name, help, name, name, value);
 }
 
-/* Lock names are never labels, because their number has no bound. */
+/* Replies with the totals as Prometheus metrics. Lock names are never used as labels, because that
+ * would create an unlimited number of time series. */
 static void reply_metrics(struct http_request *request, const struct cache *cache)
 {
     char text[4096];

@@ -13,7 +13,9 @@
 
 extern const struct http_file static_files[];
 
-/* Prevents DNS rebinding. Any port is accepted, because an SSH tunnel can change it. */
+/* Returns true if the Host header names a loopback address. This check prevents DNS rebinding, by
+ * which a foreign web page could read the dashboard. Any port is accepted, because an SSH tunnel
+ * can change it. */
 static bool has_loopback_host(struct http_request *request)
 {
     const char *header = http_header(request, "Host");
@@ -24,7 +26,8 @@ static bool has_loopback_host(struct http_request *request)
            is_loopback(host);
 }
 
-/* The time taken does not depend on how many characters match. */
+/* Returns true if the request has the right bearer token. The comparison takes the same time
+ * however many characters match, so that timing does not reveal the token. */
 static bool has_token(struct http_request *request, const char *token)
 {
     static const char scheme[] = "Bearer ";
@@ -49,7 +52,7 @@ static void handle_request(void *arg, struct http_request *request)
         reply_problem(request, 405, "The dashboard is read-only");
         http_reply_header(request, "Allow", "GET, HEAD");
     } else if (http_reply_file(request, static_files)) {
-        return; /* The page holds no data, and it asks for the token. */
+        return; /* static files need no token: they hold no lock data, and show the login form */
     } else if (token != NULL && !has_token(request, token)) {
         reply_problem(request, 401, "The bearer token is missing or wrong");
         http_reply_header(request, "WWW-Authenticate", "Bearer");
@@ -77,7 +80,7 @@ int main(int argc, char **argv)
     struct http_server *server = http_server_start(&(struct http_options){
         .address = settings->bind,
         .port = settings->port,
-        .max_connections = 400, /* fits the usual limit of 1024 descriptors */
+        .max_connections = 400, /* stays within the usual limit of 1024 open descriptors */
         .idle_timeout_s = 15,
         .handler = handle_request,
         .arg = (void *)settings->token,

@@ -15,13 +15,14 @@
 #include "output/format.h"
 #include "output/message.h"
 
-/* A test compares this list with docs/protocol.md. */
+/* The Redis commands that a client needs for locking. A test checks that docs/protocol.md has the
+ * same list. */
 #define LOCK_COMMANDS                                                                                             \
     "eval evalsha time client|setname role info wait select ping subscribe publish pubsub|numsub "                \
     "exists type set hset zadd get pexpire pexpireat del pttl getrange hget hkeys hmget hgetall hlen hscan hdel " \
     "zscore zcard zcount zrange zrevrangebyscore zrem zremrangebyscore asking cluster|slots "                     \
     "cluster|info cluster|nodes"
-/* For ls and doctor. */
+/* The extra Redis commands that pawl ls and pawl doctor need. */
 #define OPERATOR_COMMANDS " scan config|get slowlog|get"
 
 /* Returns a pattern that matches the literal @prefix followed by @glob. */
@@ -37,7 +38,8 @@ static const char *build_pattern(const char *prefix, const char *glob)
     return format_text("%.*s%s", (int)(out - escaped), escaped, glob);
 }
 
-/* Decodes the prefix parameter of a URL from pawl_url_redact() in place. Returns "" without one. */
+/* Returns the percent-decoded value of the prefix parameter in @url, or "" if there is none. @url
+ * must come from pawl_url_redact(), and is overwritten with the result. */
 static const char *take_url_prefix(char *url)
 {
     const char *in = strstr(url, "prefix=");

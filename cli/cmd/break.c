@@ -23,15 +23,15 @@
 #include "output/message.h"
 
 struct break_command {
-    int64_t token; /* --token, or 0. */
+    int64_t token; /* the value of --token, or 0 to break all holders */
     bool yes;
     bool now;
     bool foreign;
-    int audit_fd; /* -1 without an audit file. */
+    int audit_fd; /* -1 if no audit file is configured */
     const char *display_name;
     struct pawl_client *client;
     struct pawl_lock_info *snapshot;
-    struct pawl_lock_info info; /* The snapshot with only the selected holders. */
+    struct pawl_lock_info info; /* a copy of *snapshot that lists only the holders to break */
     struct pawl_owner_info *selected[PAWL_INFO_LIST_MAX];
 };
 
@@ -45,7 +45,8 @@ static json_t *current_user(void)
     return user != NULL ? json_string(user->pw_name) : json_sprintf("%u", getuid());
 }
 
-/* Writes to stderr and to the audit file. Returns false on failure. */
+/* Writes a JSON record of who broke which holder's lock to stderr and to the audit file. Returns
+ * false if that fails. */
 static bool write_audit_record(const struct break_command *b, struct pawl_owner_info *holder,
                                int result)
 {
@@ -84,8 +85,8 @@ static bool write_audit_record(const struct break_command *b, struct pawl_owner_
 
 static void print_consequences(const struct break_command *b, const struct pawl_owner_info *holder)
 {
-    /* A lock may have lost its expiry, for example through PERSIST. Revoking sets it again, so such
-     * a lock ends after one lease. */
+    /* A negative remaining time means that the key has no TTL, for example after PERSIST. Revoking
+     * the lock sets the TTL again, so such a lock ends after one lease. */
     int64_t left_ms = holder->remaining_ms < 0 ? holder->lease_ms : holder->remaining_ms;
     const char *interval = format_duration(holder->lease_ms / 3);
 
@@ -108,7 +109,8 @@ static void print_consequences(const struct break_command *b, const struct pawl_
                     stderr);
 }
 
-/* Prompts on a terminal, and requires --yes elsewhere. Returns 0 or an exit code. */
+/* Explains the consequences and asks the user to confirm, unless --yes was given. Without a
+ * terminal, --yes is required. Returns 0 to proceed, or else an exit code. */
 static int confirm(const struct break_command *b)
 {
     bool prompt = !b->yes && isatty(STDIN_FILENO) == 1;
@@ -130,8 +132,9 @@ static int confirm(const struct break_command *b)
     return EXIT_NO;
 }
 
-/* The holder may have changed during the prompt. The store detects that by the token. A foreign
- * lock has none, so inspect it again. */
+/* Breaks the lock of @holder, but not that of a new holder that took over while the user was
+ * confirming. The store checks this by the fencing token. Another library's lock has no token, so
+ * it is inspected again first. */
 static int force_release(const struct break_command *b, const struct pawl_owner_info *holder)
 {
     unsigned flags = (b->now ? PAWL_FORCE_NOW : 0u) | (b->foreign ? PAWL_FORCE_FOREIGN : 0u);
@@ -149,7 +152,8 @@ static int force_release(const struct break_command *b, const struct pawl_owner_
     return pawl_force_release(b->client, b->info.name, holder->token, flags);
 }
 
-/* On PostgreSQL, not even --now passes a lock on under a transaction that has checked it. */
+/* Returns true if an open database transaction still keeps @holder's lock from passing on. On
+ * PostgreSQL, a transaction that has checked the lock does so until it ends, even after --now. */
 static bool is_kept_by_transaction(const struct break_command *b,
                                    const struct pawl_owner_info *holder)
 {
@@ -193,8 +197,8 @@ static int report_result(const struct break_command *b, struct pawl_owner_info *
     return result == PAWL_OK && !audited ? EXIT_REFUSED : exit_code_for(result);
 }
 
-/* Selects the holders to break: the one with --token, or all. A foreign lock is
- * deleted as a whole, so one of its holders is enough. */
+/* Selects the holders to break: the one with --token, or else all. Another library's lock is
+ * deleted as a whole, so only one of its holders is selected. */
 static void select_holders(struct break_command *b)
 {
     const struct pawl_lock_info *info = b->snapshot;
@@ -208,8 +212,8 @@ static void select_holders(struct break_command *b)
     b->info.holders_len = n;
 }
 
-/* The lock may pass to a new holder during this command. Each holder is broken by its token, so
- * that the new one is not affected. Returns the worst exit code. */
+/* Breaks the selected holders one by one, and returns the worst exit code. Each is identified by
+ * its fencing token, so that a holder that gets the lock during this command is not affected. */
 static int break_holders(const struct break_command *b)
 {
     const struct pawl_lock_info *info = &b->info;
@@ -247,7 +251,8 @@ static int break_lock(struct break_command *b, const char *name)
     return rc != 0 ? rc : break_holders(b);
 }
 
-/* Opened first, so that no lock is broken without a record. Returns -1 without an audit file. */
+/* Opens the audit file, or exits if that fails. This happens first, so that no lock is broken
+ * without a record. Returns -1 if no audit file is configured. */
 static int open_audit_file(void)
 {
     const char *path = common_options.audit;

@@ -23,7 +23,9 @@
 #include "output/message.h"
 #include "sys/process.h"
 
-#define MAX_SCANNED_KEYS 1000000 /* Limits a search for other locks to a few seconds. */
+/* The most keys scanned when looking for deadlocks or similar names. This limits the search to a
+ * few seconds. */
+#define MAX_SCANNED_KEYS 1000000
 #define MAX_DEPTH 32
 #define MIN_RANDOM_OWNER_LEN 16
 #define SUSPICIOUS_HOLD_COUNT 20
@@ -31,7 +33,7 @@
 
 /* ==== The report, as text or JSON ==== */
 
-/* In increasing order of importance. */
+/* The severity of a finding, from the least to the most serious. */
 enum level { LEVEL_OK, LEVEL_INFO, LEVEL_QUESTION, LEVEL_SKIPPED, LEVEL_WARN, LEVEL_FAIL };
 
 static const struct {
@@ -52,7 +54,7 @@ static struct {
     json_t *last;
     const char *section;
     enum level worst;
-    const char *headline; /* The finding that the user should start with. */
+    const char *headline; /* the finding that the summary tells the user to start with */
     bool keep_headline;
 } report;
 
@@ -63,7 +65,8 @@ static void report_section(const char *id, const char *title)
         (void)printf("\n%s\n", title);
 }
 
-/* `id` is a stable name for scripts. */
+/* Adds a finding to the report, and prints it unless the output is JSON. @id is a stable name by
+ * which scripts can recognize the finding. */
 __attribute__((format(printf, 3, 4))) static void report_add(enum level level, const char *id,
                                                              const char *format, ...)
 {
@@ -134,7 +137,8 @@ static void report_add_store(const struct pawl_report *store)
     }
 }
 
-/* Prints the result. Returns the exit code: 0, 1 (warning) or 2 (failure). */
+/* Prints the summary line, or the whole report with --json. Returns the exit code: 0, 1 after a
+ * warning, or 2 after a failure. */
 static int report_finish(void)
 {
     enum level worst = report.worst;
@@ -155,11 +159,15 @@ static int report_finish(void)
 
 /* ==== Waiters and deadlocks ==== */
 
-/* How certain it is that a holder is blocked by a given wait. */
+/* How a waiter is related to a lock's holder. The closer they are, the more certain it is that the
+ * holder cannot continue until that wait ends. */
 enum relation {
     UNRELATED,
-    SAME_PROCESS, /* It may be an independent request in the same service. */
-    SAME_TASK     /* The same owner, or a descendant process, as in a nested pawl run. */
+    /* Same process, but another owner: possibly an independent request in the same service. */
+    SAME_PROCESS,
+    /* The waiter is the same owner, or a descendant of the holder's process, as in a nested pawl
+     * run. */
+    SAME_TASK
 };
 
 /* A depth-first search from a lock to the locks that its holders wait for. */
@@ -168,7 +176,8 @@ struct deadlock_search {
     enum relation min_relation;
     bool *visited;
     const struct pawl_lock_info *path[MAX_DEPTH + 1];
-    const char *description; /* Of the cycle, or else of the longest chain. */
+    /* The cycle that was found, or else the longest chain: "a -> b -> c". */
+    const char *description;
     size_t longest;
 };
 
@@ -195,8 +204,9 @@ static enum relation relation_to_holders(const struct pawl_lock_info *lock,
     return relation;
 }
 
-/* A nested call with a new owner waits for itself. Concurrent requests of one service look the
- * same, so also require the same label, or a wait that began soon after the grant. */
+/* Returns true if @waiter seems to be the lock's own holder, in a nested call with a new owner,
+ * which would deadlock. Two concurrent requests in one process look similar. So within one process,
+ * the waiter must also have the holder's label, or have waited for more than half of the hold. */
 static bool waits_for_itself(const struct pawl_lock_info *lock,
                              const struct pawl_owner_info *waiter)
 {
@@ -243,7 +253,8 @@ static void describe_path(struct deadlock_search *s, size_t first, size_t last)
                                      format_name(s->path[i]->name, s->path[i]->name_len));
 }
 
-/* Continues from path[depth]. Returns a lock on a cycle, or NULL. */
+/* Searches for a deadlock by following the locks that the holders of s->path[@depth] wait for.
+ * Returns a lock that is part of a cycle, or NULL. */
 static const struct pawl_lock_info *find_cycle(struct deadlock_search *s, size_t depth)
 {
     const struct pawl_lock_info *found = NULL;
@@ -319,7 +330,7 @@ static void check_waiters(struct pawl_client *client, const struct pawl_lock_inf
     pawl_lock_list_free(list);
 }
 
-/* ==== One lock. These checks write nothing to the store. ==== */
+/* ==== Checks of a single lock. They write nothing to the store. ==== */
 
 static void check_expiry(const struct pawl_lock_info *info, const char *name)
 {
@@ -445,7 +456,8 @@ static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
         place, pid, pid, hint_break(info, ""));
 }
 
-/* Compares from the end, ignoring case, whitespace and an extra prefix such as "shop:". */
+/* Returns true if two lock names differ only in case, in whitespace, or by an extra prefix such as
+ * "shop:". */
 static bool names_are_similar(const char *a, const char *b)
 {
     size_t i = strlen(a), j = strlen(b);
@@ -461,15 +473,17 @@ static bool names_are_similar(const char *a, const char *b)
     return i + j == 0 || !isalnum((unsigned char)(i > 0 ? a[i - 1] : b[j - 1]));
 }
 
-/* Programs that spell a name differently do not exclude each other. This is only a hint, so it is
- * omitted if the user may not list keys outside the prefix. */
+/* Reports a held lock whose name is almost @name, because programs that spell a name differently do
+ * not exclude each other. This is only a hint, so it is silently skipped if the user may not list
+ * keys outside the prefix. */
 static void suggest_similar_name(const char *name, const char *full_name)
 {
     const char *prefix = common_options.client.prefix;
     struct pawl_client *client = NULL;
     struct pawl_lock_list *list = NULL;
 
-    /* "" makes the suggested command override PAWL_PREFIX. */
+    /* Search without the prefix. An empty prefix, unlike NULL, appears as --prefix '' in the
+     * suggested command, where it overrides PAWL_PREFIX. */
     common_options.client.prefix = prefix == NULL ? NULL : "";
     if (client_open(&client) == 0)
         (void)pawl_list(client, NULL, 0, MAX_SCANNED_KEYS, &list);
@@ -488,7 +502,8 @@ static void suggest_similar_name(const char *name, const char *full_name)
     pawl_client_close(client);
 }
 
-/* `has_symptom` adds checks that matter only if the user has seen a problem. */
+/* Runs all checks on the lock @name. With @has_symptom (the option --symptom), it adds hints that
+ * are useful only if the user has seen a problem. */
 static void check_lock(struct pawl_client *client, const char *name, bool has_symptom)
 {
     struct pawl_lock_info *info = NULL;
@@ -532,7 +547,8 @@ static const struct {
       N_("A waiter never gets the lock. Common causes: a long queue, a long-running holder, missing channel permissions, or clients that bypass the queue.") },
 };
 
-/* A test compares these with docs/production-checklist.md. */
+/* The questions that --production asks the user. A test checks that they match
+ * docs/production-checklist.md. */
 static const char *const questions[] = {
     N_("Does the resource check fencing tokens? The lock alone does not stop a paused holder."),
     N_("Is the lock released after the transaction commits, never inside it?"),
@@ -560,7 +576,7 @@ static void report_error(int rc)
 
     report_add(LEVEL_FAIL, pawl_result_name(rc), "%s (%s)", result_text(rc), pawl_error_detail());
     if (rc == PAWL_ENOPERM && !acl_may_help(pawl_error_detail()))
-        return; /* the detail names what was denied */
+        return; /* no advice on ACLs: the error text already says what was denied */
     if (rc == PAWL_ENOPERM)
         report_fix("%s", permission_hint());
     else if (rc == PAWL_ESECRET || rc == PAWL_EAUTH)
@@ -597,7 +613,8 @@ static void run_checks(const char *name, unsigned flags, bool has_symptom)
         report_error(rc);
     if (store != NULL && name != NULL) {
         check_lock(client, name, has_symptom);
-        /* The user asked about this lock, so its problem comes before the store's. */
+        /* The user asked about this lock. If it has a problem, the summary names that problem even
+         * if a worse one is found in the store afterwards. */
         report.keep_headline = report.worst >= LEVEL_WARN;
     }
     if (store != NULL)

@@ -34,7 +34,7 @@ struct hold_command {
     int wait_code; /* exit code of a failed or interrupted wait, otherwise 0 */
     int64_t pid;
     bool background;
-    int status_fd; /* pipe to the parent with --background, otherwise -1 */
+    int status_fd; /* with --background, the pipe that tells the parent its exit code; else -1 */
 };
 
 /* Prints @result and returns its exit code. */
@@ -94,8 +94,9 @@ static void parse_arguments(struct hold_command *h, const struct option_spec *sp
     options_finish();
 }
 
-/* Waits for the lock. A signal cancels the wait, as does the exit of @pid_fd's process (-1: none)
- * or of the parent with --background. Returns 0 or an exit code. */
+/* Waits for the lock, and returns 0 or an exit code. The wait is canceled by a terminating signal,
+ * by the exit of the process behind @pid_fd (-1 for none), and with --background by the exit of the
+ * parent. */
 static int wait_for_lock(struct hold_command *h, int pid_fd)
 {
     struct pollfd fds[] = { { pawl_client_fd(h->request.client), POLLIN, 0 },
@@ -130,7 +131,8 @@ static int open_and_wait(struct hold_command *h, int pid_fd)
     return code == 0 ? wait_for_lock(h, pid_fd) : code;
 }
 
-/* @handle is NULL if the caller gets no hold to release; then the owner is printed. */
+/* Prints @handle, the text that pawl release takes, and returns an exit code. pawl hold releases
+ * the lock itself and passes NULL; the owner is then printed instead. */
 static int print_handle(const struct hold_command *h, uint64_t token, const char *handle)
 {
     const char *owner = pawl_owner_text(h->request.owner);
@@ -148,8 +150,9 @@ static int print_handle(const struct hold_command *h, uint64_t token, const char
     return flush_output(EXIT_OK);
 }
 
-/* Reentry keeps the original maximum hold. Warns and returns true if that leaves much less than
- * @wanted_ms. */
+/* Warns and returns true if this acquire has re-entered a lock that must end before three quarters
+ * of @wanted_ms have passed. A re-entry does not extend the maximum hold time of the first
+ * acquire. */
 static bool warn_if_capped(const struct hold_command *h, int64_t wanted_ms)
 {
     int64_t left_ms = pawl_lock_max_hold_remaining_ms(h->lock);
@@ -162,7 +165,8 @@ static bool warn_if_capped(const struct hold_command *h, int64_t wanted_ms)
     return true;
 }
 
-/* Releases the hold that --owner names. A plain owner names none: PAWL_ENOTHELD. */
+/* Releases the hold whose handle, as printed by pawl acquire, was given on the command line.
+ * Returns PAWL_ENOTHELD if only an owner was given, because an owner does not identify one hold. */
 static int release_handle(const struct hold_command *h)
 {
     if (h->args.owner == NULL || strcmp(h->args.owner, pawl_owner_text(h->request.owner)) == 0)
@@ -170,7 +174,8 @@ static int release_handle(const struct hold_command *h)
     return pawl_release_detached(h->request.client, h->args.name, h->args.owner);
 }
 
-/* Detaches the hold and prints its handle. Releases the hold if the handle cannot be printed. */
+/* Detaches the hold, so that it outlives this process, and prints its handle. If printing fails,
+ * nobody could release the hold later, so it is released at once. Returns an exit code. */
 static int detach_and_print(struct hold_command *h)
 {
     char handle[PAWL_DETACHED_SIZE];
@@ -249,8 +254,9 @@ int command_release(int argc, char **argv)
     return code;
 }
 
-/* Holds the lock until the process exits. After a signal or a revocation the process may still be
- * working, so this command exits without releasing and lets the lease expire. */
+/* Keeps the lock until the watched process (--for-pid) exits, and then releases it. If this command
+ * gets a terminating signal or the lock is revoked, that process may still be working. The command
+ * then exits without releasing, and lets the lease expire. */
 static int hold_until_exit(struct hold_command *h, int pid_fd)
 {
     struct pollfd fds[] = { { pid_fd, POLLIN, 0 },
@@ -270,9 +276,10 @@ static int hold_until_exit(struct hold_command *h, int pid_fd)
         if (code != EXIT_OK && code != EXIT_MAX_HOLD && poll(fds, 1, 0) == 0)
             _exit(code);
     }
-    /* There are two holds: the one whose handle was printed, and this command's own, which keeps
-     * the lock if a script releases the handle early. Release the printed one only if the process
-     * has exited. At the maximum hold it may still be running, and relies on that lease. */
+    /* With --owner HANDLE, there are two holds: the one from pawl acquire, and this command's own,
+     * which keeps the lock if the script releases the handle early. Release the first only if the
+     * watched process has exited. At the maximum hold time, that process may still be running and
+     * relying on the remaining lease. */
     rc = poll(fds, 1, 0) > 0 ? release_handle(h) : PAWL_OK;
     if (code == EXIT_OK && is_failure(rc))
         code = report_result(h, rc);
@@ -282,7 +289,8 @@ static int hold_until_exit(struct hold_command *h, int pid_fd)
     return code;
 }
 
-/* Forks, and returns only in the child. The parent exits with the status that the child sends. */
+/* Forks for --background, and returns only in the child. The parent waits until the child has the
+ * lock or has failed, and exits with the code that the child sends. */
 static void fork_background(struct hold_command *h)
 {
     unsigned char status = EXIT_REFUSED;
@@ -302,8 +310,9 @@ static void fork_background(struct hold_command *h)
     (void)setsid();
 }
 
-/* Sends @code to the parent, then closes the pipes and other descriptors that a caller might wait
- * on. Returns @code, or EXIT_NO if the parent has exited. */
+/* Sends the exit code @code to the waiting parent. Then closes the inherited pipes and other
+ * descriptors, so that a caller such as $(...) does not wait for this background process. Returns
+ * @code, or EXIT_NO if the parent has already exited. */
 static int detach_from_parent(const struct hold_command *h, int code)
 {
     unsigned char status = (unsigned char)code;
@@ -343,7 +352,8 @@ int command_hold(int argc, char **argv)
         return print_system_error("pidfd_open");
     if (h.background)
         fork_background(&h);
-    /* A blocked stderr must not delay the release. */
+    /* Buffer messages if stderr is blocked, as by a full pipe, so that printing cannot delay the
+     * release of the lock. */
     message_defer(&messages);
     code = open_and_wait(&h, pid_fd);
     if (code == 0)

@@ -21,10 +21,11 @@
 #include "output/message.h"
 #include "sys/clock.h"
 
-/* The default lease, and the longest one that Sentinel and Cluster grant by default. */
+/* The longest lease that is recommended. It is pawl's default lease, and the longest one that is
+ * granted on Sentinel and Cluster by default. */
 #define LONGEST_LEASE_MS 30000
 
-/* @n holds that each lasted @ms. */
+/* One bucket of the histogram: `n` holds that each lasted `ms` milliseconds. */
 struct bucket {
     int64_t ms;
     size_t n;
@@ -55,7 +56,9 @@ static int64_t hold_time_at(const struct hold_histogram *h, size_t rank)
     return bucket->ms;
 }
 
-/* Records and counts the holds in @before that are missing from @after, which may be NULL. */
+/* Adds the holds that ended between two lock listings to the histogram, and returns their number.
+ * Each counts with its age in @before plus @extra_ms. If @after is NULL, all holds count as
+ * ended. */
 static size_t record_ended(struct hold_histogram *holds, const struct pawl_lock_list *before,
                            const struct pawl_lock_list *after, int64_t extra_ms)
 {
@@ -75,7 +78,8 @@ static size_t record_ended(struct hold_histogram *holds, const struct pawl_lock_
     return n;
 }
 
-/* Polls the locks. Only a failure of the first poll is fatal. Returns an exit code. */
+/* Measures hold times by listing the locks every @every_ms for @for_ms. Returns an exit code. Only
+ * a failure of the first listing is fatal. */
 static int sample_hold_times(const char *pattern, int64_t for_ms, int64_t every_ms,
                              struct hold_histogram *holds)
 {
@@ -91,7 +95,8 @@ static int sample_hold_times(const char *pattern, int64_t for_ms, int64_t every_
         (void)poll(NULL, 0, (int)MIN(left_ms, every_ms));
         rc = pawl_list(client, pattern, 0, 0, &after);
         if (rc == 0) {
-            /* On average, a hold ends halfway between two polls. */
+            /* On average, a hold ends halfway between two listings, so add half an interval to its
+             * last known age. */
             (void)record_ended(holds, before, after, every_ms / 2);
             pawl_lock_list_free(before);
             before = after;
@@ -140,8 +145,9 @@ static int print_recommendation(struct hold_histogram *h)
     p50 = hold_time_at(h, h->n / 2);
     p99 = hold_time_at(h, h->n - h->n / 100 - 1);
     longest = hold_time_at(h, h->n - 1);
-    /* With 2 to 3 times the P99, most work finishes even if no renewal succeeds. Longer work
-     * relies on renewal, because a longer lease would only delay the recovery from a crash. */
+    /* Recommend a lease of 2.5 times the P99 hold time, so that most work finishes even if no
+     * renewal succeeds. But recommend at most 30 s, and let longer work rely on renewal: a longer
+     * lease would keep the lock blocked for longer after a crash. */
     is_capped = p99 * 5 / 2 > LONGEST_LEASE_MS;
     lease = is_capped ? LONGEST_LEASE_MS : round_up(p99 * 5 / 2);
     max = round_up(MAX(longest * 3, lease));
@@ -168,16 +174,17 @@ static int print_recommendation(struct hold_histogram *h)
     return EXIT_OK;
 }
 
-/* Reads the first Prometheus histogram named *_hold_seconds. Each hold counts as its bucket's upper
- * bound, or as the largest finite bound in the +Inf bucket. */
+/* Reads hold times from the first histogram named *_hold_seconds in a file of Prometheus metrics.
+ * Each hold is taken to last as long as the upper bound of its bucket. For the +Inf bucket, the
+ * largest finite bound is used. */
 static void read_metrics(const char *path, struct hold_histogram *h)
 {
     FILE *file = strcmp(path, "-") != 0 ? fopen(path, "re") : stdin;
     char *line = NULL;
     size_t size = 0;
-    char metric_name[128] = ""; /* name of the histogram */
+    char metric_name[128] = "";
     long long before = 0;
-    int64_t longest = 0; /* largest finite bound so far */
+    int64_t longest = 0; /* the largest finite bucket bound so far, in ms */
 
     if (file == NULL)
         exit_usage(_("cannot read %s"), path);
@@ -196,12 +203,13 @@ static void read_metrics(const char *path, struct hold_histogram *h)
         bound = strtod(le + 4, NULL);
         n = strtoll(value, NULL, 10);
         if (n < before)
-            before = 0; /* a new series starts */
+            before = 0; /* bucket counts are cumulative, so a lower count starts a new series */
         if (isfinite(bound))
             longest = (int64_t)(bound * 1000);
         if (n > before)
             add_holds(h, longest, (size_t)(n - before));
-        before = isfinite(bound) ? n : 0; /* +Inf is the last of its series */
+        /* The +Inf bucket ends a series, so the cumulative count starts at 0 again after it. */
+        before = isfinite(bound) ? n : 0;
     }
     free(line);
     (void)fclose(file);
@@ -210,7 +218,7 @@ static void read_metrics(const char *path, struct hold_histogram *h)
 int command_lease(int argc, char **argv)
 {
     struct hold_histogram holds = { 0 };
-    const char *metrics = NULL; /* NULL: sample the store */
+    const char *metrics = NULL; /* the file given with --metrics; NULL to sample the store */
     int64_t for_ms = 60000, every_ms = 200;
     const struct option_spec specs[] = {
         { "for", OPTION_DURATION, .variable = &for_ms },

@@ -21,10 +21,10 @@
 #include "output/message.h"
 #include "output/printable.h"
 
-#define FIXED_WIDTH 41 /* All columns except lock and holder. */
+#define FIXED_WIDTH 41 /* total width of all table columns except LOCK and HOLDER */
 #define MIN_NAMES_WIDTH 20
 
-/* Longest held first. */
+/* Compares two locks for qsort(): the longest held comes first, and ties are sorted by name. */
 static int compare_age(const void *a, const void *b)
 {
     int64_t x = (*(struct pawl_lock_info *const *)a)->holders[0]->held_ms;
@@ -46,7 +46,8 @@ static const char *align_right(const char *text, int width)
     return format_text("%*s%s", MAX(width - (int)text_columns(text), 0), "", text);
 }
 
-/* printf() pads by bytes, which would misalign Chinese text. */
+/* Formats the fixed-width columns of one row. It pads by display width, because printf() pads by
+ * bytes, which would misalign Chinese text. */
 static const char *format_fixed(const char *count, const char *held, const char *left,
                                 const char *waiters, const char *state)
 {
@@ -54,8 +55,9 @@ static const char *format_fixed(const char *count, const char *held, const char 
                        align_right(left, 7), align_right(waiters, 5), state);
 }
 
-/* The lock and the holder share the width that the fixed columns leave. With 0 columns, as when the
- * output is not a terminal, nothing is truncated. */
+/* Prints one row for a terminal that is @columns wide. The lock name and the holder share the width
+ * that the fixed columns leave. If @columns is 0, as when the output is not a terminal, nothing is
+ * truncated. */
 static void print_line(const char *lock, const char *holder, const char *fixed, int columns)
 {
     int width = MAX(columns == 0 ? 66 : columns - FIXED_WIDTH, MIN_NAMES_WIDTH) - 1;
@@ -77,7 +79,7 @@ static void print_row(const struct pawl_lock_info *info, int columns, bool color
 
     if (info->n_holders > 1)
         owner = format_text(_("%zu holders (%s)"), info->n_holders, mode_name(info->mode));
-    if (color) /* Green, yellow or red. */
+    if (color) /* green if healthy, yellow if unusual, red for a fault */
         (void)printf("\033[%dm", verdict <= VERDICT_FIXED ? 32 : verdict < VERDICT_LATE ? 33 : 31);
     print_line(format_name(info->name, info->name_len), owner,
                format_fixed(format_text("%" PRId64, holder->count), held, left,

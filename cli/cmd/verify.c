@@ -1,6 +1,7 @@
-/* pawl verify: test whether locks work on a store. Worker processes contend for a lock and report
- * their critical sections. They share this host's clock, so any overlap is a violation. On Redis
- * they move through several names, because each shard behind one address can behave differently. */
+/* pawl verify: test whether locks work on a store. Worker processes compete for a lock and report
+ * when they entered and left each critical section. They all use this host's clock, so any overlap
+ * is a real violation of mutual exclusion. On Redis they test several lock names one after another,
+ * because each shard behind one address can behave differently. */
 #include <errno.h>
 #include <getopt.h>
 #include <inttypes.h>
@@ -25,42 +26,50 @@
 #include "output/message.h"
 #include "sys/clock.h"
 
-/* Short, because an interrupted run leaves the lock held for one lease. */
+/* The lease of the test lock. It is short because an interrupted test leaves the lock held until
+ * the lease expires. */
 #define LEASE_MS 5000
-/* The last acquire may outlast the run by this much. A wait timeout shorter than one round trip
- * returns PAWL_EINDETERMINATE, which would be reported as a failure of a healthy server. */
+/* Extra wait timeout beyond the end of the test. Without it, the last acquire could have a timeout
+ * shorter than one round trip. It would return PAWL_EINDETERMINATE, and a healthy server would be
+ * reported as failing. */
 #define DRAIN_MS 2000
 #define RETRY_MS 50
 #define MAX_WORKERS 200
 #define TIMELINE_ROWS 20
 #define TIMELINE_WIDTH 50
 
-/* A name is tested for at least this time, and for this many turns of each worker. */
+/* The test uses only as many lock names as leave each name MIN_NAME_MS, and enough time for every
+ * worker to get the lock MIN_GRANTS_PER_WORKER times. */
 #define MIN_NAME_MS 500
 #define MIN_GRANTS_PER_WORKER 20
-/* A worker starves if another gets this many times its grants, and enough to rule out chance. */
+/* A worker counts as starved if another one gets the lock more than STARVED_RATIO times as often.
+ * To rule out chance, that other worker must have at least STARVED_MIN_GRANTS grants. */
 #define STARVED_RATIO 4
 #define STARVED_MIN_GRANTS 12
-/* A name fails if several of its handoffs take this long, and at least this percentage. */
+/* A handoff is the time between one holder's release and the grant to a waiter. The test fails if,
+ * for one lock name, at least two handoffs and at least SLOW_HANDOFF_PERCENT of all take longer
+ * than SLOW_HANDOFF_MS. */
 #define SLOW_HANDOFF_MS 100
 #define SLOW_HANDOFF_PERCENT 10
 
-/* The hash tags put one name in each quarter of the hash slots. */
+/* Suffixes for the tested lock names. The four hash tags lie in different quarters of Redis
+ * Cluster's hash slots, so that the names reach different shards. */
 static const char *const suffixes[] = { "", ":{b}", ":{a}", ":{c}", ":{d}" };
 #define MAX_NAMES ((int)(sizeof suffixes / sizeof suffixes[0]))
 
-/* Smaller than PIPE_BUF, so workers write it atomically. */
+/* A worker's report of one acquire and its critical section. It is smaller than PIPE_BUF, so all
+ * workers can write their reports atomically to one pipe. */
 struct critical_section {
     int64_t request_ns;
     int64_t enter_ns;
     int64_t leave_ns;
     uint64_t token;
     int worker;
-    int name;   /* an index */
-    int result; /* PAWL_OK if the lock was held throughout. */
+    int name;   /* index of the lock name in verify.names */
+    int result; /* PAWL_OK if the lock was acquired and was still held at the end */
 };
 
-/* What the workers have seen of one name. */
+/* The results of all workers for one lock name. */
 struct name_stats {
     char *name;
     size_t n_sections;
@@ -68,7 +77,7 @@ struct name_stats {
     size_t per_worker[MAX_WORKERS];
     size_t n_handoffs;
     size_t n_slow_handoffs;
-    int64_t handoffs_ns; /* their total */
+    int64_t handoffs_ns; /* total time for which the lock was unused although a worker waited */
     int64_t latest_leave_ns;
     uint64_t latest_token;
 };
@@ -92,7 +101,9 @@ struct verify {
 
 /* ---- Workers ---- */
 
-/* A worker that started early would get more grants. The pipe ends once all have closed it. */
+/* Blocks until all workers are ready, because one that started early would get more than its share
+ * of grants. Each worker closes its write end of the pipe, and read() returns once all have done
+ * so. */
 static void await_other_workers(const int start_fds[2])
 {
     char byte;
@@ -156,7 +167,8 @@ static void record_section(struct verify *v, const struct critical_section *s)
     }
 }
 
-/* Exits if a worker cannot be started. The others then die with this process. */
+/* Forks the workers and collects their reports until all have finished. If a fork fails, the
+ * program exits, and the kernel kills the workers that have already started. */
 static void run_workers(struct verify *v)
 {
     pid_t parent = getpid();
@@ -197,7 +209,8 @@ static int compare_entry_time(const void *a, const void *b)
     return (x->enter_ns > y->enter_ns) - (x->enter_ns < y->enter_ns);
 }
 
-/* Takes the sections in the order of their entry. */
+/* Adds one critical section to the statistics, and checks it for an overlap and for a fencing token
+ * out of order. The sections must be passed in the order in which they were entered. */
 static void tally_section(struct verify *v, const struct critical_section *s)
 {
     struct name_stats *t = &v->names[s->name];
@@ -337,7 +350,7 @@ static void print_text(const struct verify *v)
 
 /* ---- The command ---- */
 
-/* Returns the exit code. */
+/* Checks all recorded critical sections, prints the result, and returns the exit code. */
 static int check_sections(struct verify *v)
 {
     if (v->n_sections > 1)
@@ -357,7 +370,8 @@ static int check_sections(struct verify *v)
     return has_passed(v) ? EXIT_OK : EXIT_NO;
 }
 
-/* Reports a connection problem once, instead of once per worker. Returns an exit code. */
+/* Tests the connection before the workers start, so that a problem is reported once instead of by
+ * every worker. Returns an exit code. */
 static int check_connection(struct verify *v)
 {
     struct pawl_client *client = NULL;

@@ -1,3 +1,4 @@
+/* Judges the health of a lock's holders, and describes locks as text and JSON. See lock_info.h. */
 #include "common/lock_info.h"
 
 #include <errno.h>
@@ -24,9 +25,11 @@
 /* Inode numbers of the initial namespaces, from linux/proc_ns.h. */
 #define INITIAL_PID_NAMESPACE 0xeffffffc
 #define INITIAL_TIME_NAMESPACE 0xeffffffa
-#define NAMESPACE_MASK 0xfffffff /* The bits that the library records. */
+/* The library stores only these low bits of a PID namespace's inode number with a lock's holder. */
+#define NAMESPACE_MASK 0xfffffff
 
-/* Whether the owner's pid and start time can be compared with our /proc. */
+/* Returns true if the owner's pid and start time can be looked up in our /proc. That needs the same
+ * host, boot and PID namespace, and no time namespace that shifts start times. */
 static bool is_local(const struct pawl_owner_info *owner)
 {
     const char *id = owner->boot_id;
@@ -64,7 +67,8 @@ enum liveness owner_liveness(const struct pawl_owner_info *owner)
         return (int64_t)p.start != owner->process_start || zombie ? LIVENESS_EXITED
                                                                   : LIVENESS_ALIVE;
     }
-    /* With hidepid, /proc does not show other users' processes. */
+    /* A process that is missing from /proc may still exist: the mount option hidepid hides other
+     * users' processes. Only kill() can prove that it has exited. */
     return kill((pid_t)owner->pid, 0) < 0 && errno == ESRCH ? LIVENESS_EXITED : LIVENESS_UNKNOWN;
 }
 
@@ -254,7 +258,8 @@ const struct pawl_owner_info *lock_find_holder(const struct pawl_lock_info *lock
 const char *break_words(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
                         char words[BREAK_WORDS_SIZE])
 {
-    /* A foreign lock has no token and cannot be revoked. */
+    /* Another library's lock has no fencing token and cannot be revoked, so it can only be
+     * deleted. */
     if (info->kind != PAWL_KIND_PAWL)
         (void)snprintf(words, BREAK_WORDS_SIZE, "break --now --foreign");
     else
@@ -333,7 +338,8 @@ json_t *info_json(const struct pawl_lock_info *info)
     }
     json_set_name(object, info->name, info->name_len);
     set_text(object, "layout", info->layout);
-    /* Most locks have one holder, so scripts find its fields at the top level too. */
+    /* Repeat the fields of the least healthy holder at the top level. Most locks have only one
+     * holder, so scripts need not look into the "holders" array. */
     (void)set_holder(object, info, info_worst_holder(info));
     set_text(object, "mode", mode_name(info->mode));
     set_int(object, "limit", info->limit);

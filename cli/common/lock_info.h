@@ -1,4 +1,6 @@
-/* Searches, assesses and formats the snapshots of locks, so that all commands agree. */
+/* Helpers for the lock snapshots that pawl_inspect() and pawl_list() return: they find locks and
+ * holders, judge a holder's health, and format the result. All commands and the dashboard use them,
+ * so that they describe a lock in the same way. */
 #ifndef CLI_COMMON_LOCK_INFO_H
 #define CLI_COMMON_LOCK_INFO_H
 
@@ -11,49 +13,59 @@
 #include <pawl.h>
 #include <pawl_admin.h>
 
-/* In increasing order of importance. */
+/* A verdict is the diagnosed health of a lock's holder. The values run from the least to the most
+ * serious, and are compared to find the worst holder. */
 enum verdict {
     VERDICT_MIN_HOLD, /* Released, but kept for its minimum hold time. */
     VERDICT_HEALTHY,
     VERDICT_FIXED,   /* Not renewed by design, as after pawl acquire. */
     VERDICT_FOREIGN, /* Held through another library, so its renewals are unknown. */
-    VERDICT_ENDING,  /* Within one lease of its hard deadline. */
+    /* The lock is within one lease of the end that its maximum hold time enforces. */
+    VERDICT_ENDING,
     VERDICT_REVOKED,
-    VERDICT_IN_TRANSACTION, /* Ended, but an open transaction keeps it from passing on. */
-    VERDICT_LATE,           /* A renewal is overdue. */
-    VERDICT_DEAD,           /* The holder ran on this host and has exited. */
-    VERDICT_CORRUPT,        /* More holders than the limit. */
+    /* The hold has ended, but an open database transaction keeps the lock from passing to a
+     * waiter. */
+    VERDICT_IN_TRANSACTION,
+    VERDICT_LATE,    /* A renewal is overdue. */
+    VERDICT_DEAD,    /* The holder ran on this host and has exited. */
+    VERDICT_CORRUPT, /* More holders than the limit. */
     VERDICT_NO_EXPIRY
 };
 
-/* pawl_holder_state(), and what only the holder's own host can see. This function and the next are
- * thread-safe. */
+/* Returns the health of @holder. This is the result of pawl_holder_state(), except that a holder
+ * whose process ran on this host and has exited is VERDICT_DEAD. Thread-safe. */
 enum verdict holder_verdict(const struct pawl_lock_info *info,
                             const struct pawl_owner_info *holder);
-/* The holder with the worst verdict, which represents the lock in one-line summaries. */
+/* Returns the holder with the most serious verdict, which represents the lock in one-line
+ * summaries. Thread-safe. */
 const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *info);
-/* A leader has the label "leader" and no maximum hold time. Its long hold is intended, and its
- * waiters are standbys. */
+/* Returns true if @holder is the healthy winner of a leader election: it has the label "leader" and
+ * no maximum hold time. Its long hold and its waiting standbys are intended, and must not be
+ * reported as problems. */
 bool is_healthy_leader(const struct pawl_lock_info *info, const struct pawl_owner_info *holder);
-/* Whether a listed holder has this owner and has not released the lock. */
+/* Returns true if @owner is among the holders in @info and has not released the lock. */
 bool info_is_held_by(const struct pawl_lock_info *info, const char *owner);
-/* The stable name of a verdict in JSON. The catalog translates it. */
+/* Returns the stable English name of @verdict, as used in JSON. For display, pass it to
+ * i18n_translate(). */
 const char *verdict_name(enum verdict verdict);
-/* Explains a holder's verdict (its diagnosed health). */
+/* Returns a translated sentence that explains the health of @holder to the user. */
 const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_owner_info *holder);
 
 enum liveness { LIVENESS_UNKNOWN, LIVENESS_EXITED, LIVENESS_ALIVE };
 
-/* Unknown for a process on another host or in another container. */
+/* Checks whether the process of @owner is still running. Returns LIVENESS_UNKNOWN for a process on
+ * another host or in another container. */
 enum liveness owner_liveness(const struct pawl_owner_info *owner);
 const char *liveness_text(enum liveness liveness);
-/* Whether the local process `pid` is the owner's live process or one of its descendants. */
+/* Returns true if the process of @owner is running on this host, and @pid is that process or one of
+ * its descendants. */
 bool owner_is_ancestor(const struct pawl_owner_info *owner, int64_t pid);
 /* Returns "label@host:pid", or only the owner if its process is unknown. */
 const char *owner_summary(const struct pawl_owner_info *owner);
 
 const char *mode_name(enum pawl_mode mode);
-/* Compares elements of pawl_lock_list.locks in the order of pawl_list(). */
+/* Compares two elements of pawl_lock_list.locks by name, for qsort() and bsearch(). pawl_list()
+ * returns its locks in this order. */
 int info_compare_names(const void *a, const void *b);
 
 /* Returns the lock with the same name as `lock`, or NULL. `list` may be NULL. */
@@ -65,18 +77,19 @@ const struct pawl_owner_info *lock_find_holder(const struct pawl_lock_info *lock
                                                const struct pawl_owner_info *holder);
 
 #define BREAK_WORDS_SIZE 64
-/* Writes the subcommand and the options that break this holder, and returns `words`. Thread-safe.
- */
+/* Writes the arguments for pawl that would break @holder's lock, such as "break --token 42", and
+ * returns @words. Thread-safe. */
 const char *break_words(const struct pawl_lock_info *info, const struct pawl_owner_info *holder,
                         char words[BREAK_WORDS_SIZE]);
-/* Like hint_command(), for a `pawl break` of the worst holder. `flags` is "" or starts with a
- * space. */
+/* Returns a complete "pawl break" command line that a message can suggest. It breaks the holder
+ * with the most serious verdict. @flags has extra options, each after a space, or is "". */
 const char *hint_break(const struct pawl_lock_info *info, const char *flags);
 
 json_t *info_json(const struct pawl_lock_info *info);
-/* Sets "name" to the printable name, and also "name_hex" if that changed it. */
+/* Sets the member "name" of @object to the escaped lock name. If escaping has changed the name,
+ * also sets "name_hex" to its exact bytes. */
 void json_set_name(json_t *object, const char *name, size_t name_len);
-/* Prints the value as one ASCII line and releases it. */
+/* Prints @value on stdout as one line of ASCII JSON, and drops the caller's reference to it. */
 void json_print(json_t *value);
 
 #endif

@@ -18,9 +18,15 @@
 #define DEFAULT_LEASE_MS 30000
 #define REPORT_AFTER_MS 2000
 #define RECHECK_INTERVAL_MS 200
-#define RETRY_JITTER_MS 1999    /* a prime, so that a coarse clock also gives all remainders */
-#define PROBE_PREFIX_MAX 200    /* leaves room for the longest client prefix and an owner id */
-#define NOT_READY_MAX_MS 120000 /* enough for a failover and the default recovery period */
+/* The retry delay is the clock's nanoseconds modulo this number. It is a prime, so that even a
+ * clock with coarse steps gives all delays. */
+#define RETRY_JITTER_MS 1999
+/* How many bytes of the lock name go into the name of the test lock in probe_store(). This leaves
+ * room for the longest client prefix and an owner id. */
+#define PROBE_PREFIX_MAX 200
+/* How long a request with needs_competitor keeps retrying. This is enough for a failover followed
+ * by the default recovery period. */
+#define NOT_READY_MAX_MS 120000
 
 void lock_args_init(struct lock_args *args)
 {
@@ -43,7 +49,8 @@ void lock_args_finish(struct lock_args *args)
     if (args->limit != 0)
         lock->mode = PAWL_MODE_SEMAPHORE;
     lock->limit = (int)args->limit;
-    /* A host that waited out the minimum hold would repeat the job. */
+    /* With --min-hold, do not wait by default. That option makes a job run on only one of several
+     * hosts, and a host that waited until the lock is free would run the job a second time. */
     if (lock->wait_ms == NOT_GIVEN)
         lock->wait_ms = lock->min_hold_ms > 0 ? 0 : PAWL_FOREVER;
     /* A short --max-hold also shortens the default lease. */
@@ -68,7 +75,8 @@ void lock_args_finish(struct lock_args *args)
         exit_usage(_("--grace must be from 0 to 60s, not %s"), format_duration(lock->grace_ms));
 }
 
-/* CRLF files and docker --env-file often leave whitespace or quotes around a value. */
+/* Returns true if @text begins or ends with whitespace or a quote. Files with CRLF line ends and
+ * docker --env-file often leave those around a value. */
 static bool has_stray_characters(const char *text)
 {
     static const char stray[] = " \t\r\n\"'";
@@ -77,7 +85,8 @@ static bool has_stray_characters(const char *text)
            (strchr(stray, text[0]) != NULL || strchr(stray, text[strlen(text) - 1]) != NULL);
 }
 
-/* A mistyped name is a different lock, so the mistake would otherwise go unnoticed. */
+/* Warns if the lock name looks like a mistake, such as stray quotes or an unexpanded variable. A
+ * wrong name causes no error: it is simply a different lock, which excludes nobody. */
 static void warn_about_name(const char *prefix, const struct lock_args *args)
 {
     const char *colon = strrchr(args->name, ':');
@@ -167,16 +176,18 @@ static bool may_retry(const struct lock_request *request)
            boot_ns() / NS_PER_MS < request->started_ms + NOT_READY_MAX_MS;
 }
 
-/* With --owner, other processes have the same owner, so it does not identify this request. */
+/* Returns true if the lock's only holder is this request itself, as after a grant whose reply was
+ * lost. With --owner that cannot be known, because other processes use the same owner. */
 static bool is_own_grant(const struct lock_request *request, const struct pawl_lock_info *info)
 {
     return request->args->owner == NULL && info->n_holders == 1 &&
            strcmp(info->holders[0]->owner, pawl_owner_text(request->owner)) == 0;
 }
 
-/* A lock can be busy although nobody runs the job: the hosts may have split the votes of Redlock,
- * or the holder was a grant whose reply got lost. If all hosts then gave up, the job would not run.
- * The random delay keeps the hosts from splitting the votes again. */
+/* Retries an acquire that found the lock busy although no other holder can be found. That happens
+ * if several hosts each got a minority of the Redlock nodes, or if the reply to a grant was lost.
+ * If all hosts then gave up, the job would run nowhere. The delay is random, so that the hosts do
+ * not collide again. */
 static void retry_without_competitor(struct lock_request *request)
 {
     int64_t jitter_ms = boot_ns() % RETRY_JITTER_MS;
@@ -197,11 +208,13 @@ static void finish_busy(struct lock_request *request, int result, const struct p
         request->busy_reason = describe_foreign(info);
         request->is_stuck = never_expires(info);
     } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
-        request->busy_reason = NULL; /* an ordinary holder */
+        request->busy_reason = NULL; /* an ordinary holder needs no explanation */
     } else if (is_failure(result)) {
         if (request->busy_reason == NULL)
             request->busy_reason = format_text("%s", pawl_error_detail());
-        request->is_stuck = true; /* it may be, so a job must not be skipped quietly */
+        /* The lock could not be inspected, so it is unknown whether another host is running the
+         * job. Treat the lock as stuck, so that the job is not skipped silently. */
+        request->is_stuck = true;
     }
     finish_request(request, PAWL_EBUSY, NULL);
 }
@@ -209,7 +222,8 @@ static void finish_busy(struct lock_request *request, int result, const struct p
 static void on_busy_lock_inspected(void *arg, int result, struct pawl_lock_info *info)
 {
     struct lock_request *request = arg;
-    /* PAWL_EPARTIAL is an error inside the script, such as a denied command. It would recur. */
+    /* PAWL_EPARTIAL does not count as an outage. It is an error inside a script, such as a denied
+     * command, and a retry would fail in the same way. */
     bool is_outage = is_transient(result) && result != PAWL_EPARTIAL;
     bool lacks_competitor = result == PAWL_ENOTLOCKED || is_outage ||
                             (result == PAWL_OK && is_own_grant(request, info));
@@ -223,17 +237,19 @@ static void on_busy_lock_inspected(void *arg, int result, struct pawl_lock_info 
     pawl_lock_info_free(info);
 }
 
-/* Without a minimum hold, a lock that is free again may mean that a short job has just finished on
- * another host, and a retry would repeat it. So a plain busy result is then trusted, unless an
- * outage may have left grants behind. */
+/* Returns true if even an ordinary "busy" result must be verified by looking for the holder. With
+ * --min-hold that is safe, because a real holder keeps the lock. Without it, a short job may just
+ * have finished on another host, and a retry would run it twice. So "busy" is then verified only
+ * after an outage, which can leave unused grants behind. */
 static bool doubts_competitor(const struct lock_request *request)
 {
     return request->needs_competitor &&
            (request->args->options.min_hold_ms > 0 || request->outage_reported);
 }
 
-/* A busy result has a detail only if something unusual is in the way. Returns whether an inspection
- * has started, to find out what that is or to find the competitor. A split vote has a detail. */
+/* After PAWL_EBUSY, starts inspecting the lock if its holder is in doubt, or if the error has a
+ * detail message. The library adds such a message only for an unusual cause, such as a Redlock vote
+ * without a majority. Returns true if the inspection has started. */
 static bool explain_busy(struct lock_request *request)
 {
     bool has_detail = strcmp(pawl_error_detail(), pawl_strerror(PAWL_EBUSY)) != 0;
@@ -251,7 +267,8 @@ static void on_acquire_result(void *arg, int result, struct pawl_lock *lock)
     struct lock_request *request = arg;
     int64_t now_ms = boot_ns() / NS_PER_MS;
 
-    /* After a clock jump or a failover, a new lock has no deadline until it is confirmed. */
+    /* After a clock jump or a failover, it is unknown how long a new lock is valid until the store
+     * has confirmed it. Wait for that before the job may start. */
     if (lock != NULL && !request->canceled && pawl_lock_check(lock) == PAWL_EUNCONFIRMED) {
         request->state = REQUEST_CONFIRMING;
         request->unconfirmed = lock;
@@ -272,8 +289,9 @@ static void on_acquire_result(void *arg, int result, struct pawl_lock *lock)
     request->recheck_ms = now_ms + RECHECK_INTERVAL_MS;
 }
 
-/* An inherited owner is used only while it holds the lock. Otherwise two processes that outlived
- * the enclosing run would share an owner and would not exclude each other. */
+/* Acquires the lock as the owner of the enclosing pawl run if that owner still holds it, and
+ * otherwise as a new owner. Without this check, two processes that have outlived the enclosing run
+ * would use the same owner, and would not exclude each other. */
 static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
 {
     struct lock_request *request = arg;
@@ -340,10 +358,12 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
     const struct pawl_owner_info *first = info->holders[0];
     bool nested = false;
 
-    if (never_expires(
-            info)) /* ignores --quiet: otherwise a cron job could wait forever unnoticed */
+    /* A key that never expires is reported even with --quiet, because a cron job could otherwise
+     * wait forever unnoticed. The "owner" of a key that is not a pawl lock is never printed,
+     * because it may be application data. */
+    if (never_expires(info))
         print_error(_("waiting for '%s': %s"), name, describe_foreign(info));
-    else if (info->kind != PAWL_KIND_PAWL) /* its "owner" may be application data */
+    else if (info->kind != PAWL_KIND_PAWL)
         print_notice(_("waiting for '%s': %s"), name, describe_foreign(info));
     else if (first->count == 0)
         print_notice(_("waiting for '%s': held by %s: %s"), name, first->owner,
@@ -358,7 +378,8 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
                        "PAWL_OWNER with --owner (sudo removes PAWL_KEY and PAWL_OWNER)"));
 }
 
-/* Ignores --quiet: otherwise a cron job could wait forever unnoticed. */
+/* Reports a store error that keeps the request waiting. It is printed even with --quiet, because a
+ * cron job could otherwise wait forever unnoticed. */
 static void report_store_error(const struct lock_request *request, int result)
 {
     if (request->state != REQUEST_IDLE)
@@ -368,7 +389,8 @@ static void report_store_error(const struct lock_request *request, int result)
                     request->args->display_name, result_text(result), pawl_error_detail());
 }
 
-/* On Redis Cluster, the probe can succeed on a healthy shard while the job's shard is failing. */
+/* Reports the result of probe_store()'s test lock. Even a success gets a message: on Redis Cluster,
+ * the test lock can be on a healthy shard while the shard of the job's lock is failing. */
 static void on_probed(void *arg, int result, struct pawl_lock *lock)
 {
     const struct lock_request *request = arg;
@@ -381,9 +403,10 @@ static void on_probed(void *arg, int result, struct pawl_lock *lock)
     pawl_lock_free(lock);
 }
 
-/* If a free lock is not granted, the store is probably rejecting writes, and a try returns the
- * reason. That try must not use the job's lock: another host would find it busy and skip the job.
- * Its name begins like the job's, so that the same permissions apply. */
+/* Finds out why a free lock is not being granted. The store is probably rejecting writes, and an
+ * acquire without waiting returns that error. It uses a separate test lock: if it briefly took the
+ * job's lock, another host could find that busy and skip the job. The test lock's name begins like
+ * the job's, so that the same permissions apply. */
 static void probe_store(struct lock_request *request)
 {
     const struct pawl_lock_options options = { PAWL_SIZE, .wait_ms = PAWL_NO_WAIT };
@@ -406,7 +429,7 @@ static void report_wait(void *arg, int result, struct pawl_lock_info *info)
     else if (request->state == REQUEST_WAITING && result == PAWL_OK)
         report_holder(request->args->display_name, info);
     else if (request->state == REQUEST_WAITING && request->args->options.wait_ms != 0)
-        probe_store(request); /* without a wait, the request's own result gives the reason */
+        probe_store(request); /* not needed with --wait 0, where the acquire returns the error */
     pawl_lock_info_free(info);
 }
 

@@ -1,5 +1,6 @@
-/* What run, acquire and hold share: their lock options, and a wait that explains itself on stderr.
- * The caller's event loop dispatches the client and calls lock_request_tick(). */
+/* The code that pawl run, acquire and hold share: their lock options, and an asynchronous acquire
+ * that explains a long wait on stderr. The caller's event loop must call pawl_client_dispatch() and
+ * lock_request_tick(). */
 #ifndef CLI_COMMON_LOCK_REQUEST_H
 #define CLI_COMMON_LOCK_REQUEST_H
 
@@ -10,19 +11,22 @@
 
 #include "common/options.h"
 
-#define NOT_GIVEN INT64_MIN /* for a duration in options */
+#define NOT_GIVEN INT64_MIN /* value of a duration option that the command line has not set */
 
 struct lock_args {
     const char *name;
-    const char *label; /* may be NULL */
-    const char *owner; /* an owner or a handle; NULL creates a new owner */
-    int64_t limit;     /* --limit, or 0 */
+    const char *label; /* the value of --label, or NULL */
+    /* The value of --owner: an owner, or a handle from pawl acquire. With NULL, a new owner is
+     * created. */
+    const char *owner;
+    int64_t limit; /* the number of permits of a semaphore (--limit), or 0 */
     bool shared;
     struct pawl_lock_options options;
     const char *display_name; /* the name, escaped for messages */
 };
 
-/* The rows of struct option_spec that fill in a struct lock_args. */
+/* The entries of an option_spec array for the lock options. They store their values in @args, a
+ * struct lock_args. */
 /* clang-format off */
 #define LOCK_OPTIONS(args)                                                                       \
     { "wait", OPTION_DURATION, &(args).options.wait_ms, .endless = "forever", .letter = 'w' },   \
@@ -36,7 +40,8 @@ struct lock_args {
 /* clang-format on */
 
 void lock_args_init(struct lock_args *args);
-/* Fills in defaults and checks ranges. The name must be set. */
+/* Fills in the defaults of the lock options, and exits with a usage error if a value is out of
+ * range. args->name must already be set. */
 void lock_args_finish(struct lock_args *args);
 
 enum lock_request_state {
@@ -45,28 +50,38 @@ enum lock_request_state {
     REQUEST_WAITING,
     REQUEST_NOT_READY,
     REQUEST_CONFIRMING,
-    REQUEST_EXPLAINING /* the lock was busy, and an inspection is looking for its holder */
+    REQUEST_EXPLAINING /* the lock was busy, and is being inspected to find out who holds it */
 };
 
 struct lock_request {
-    /* Set by the caller. */
+    /* The caller sets this group of members before lock_request_open(). */
     const struct lock_args *args;
     const char *inherited_owner; /* owner of an enclosing pawl run, or NULL */
-    /* Give up only for another holder. Without one, as in an outage or after a split vote,
-     * keep trying after the wait timeout, for up to 2 minutes. */
+    /* Give up only if a competitor, meaning another owner, really holds the lock. If the acquire
+     * fails without one, as in an outage or when no client wins a Redlock majority, keep trying
+     * despite the wait timeout, for up to 2 minutes in total. Otherwise a scheduled job could be
+     * skipped on all hosts. */
     bool needs_competitor;
-    void (*done)(void *arg, int result, struct pawl_lock *lock); /* takes ownership of @lock */
+    /* Receives the result of the acquire, and must free @lock. */
+    void (*done)(void *arg, int result, struct pawl_lock *lock);
     void *arg;
 
     struct pawl_client *client;
     struct pawl_owner *owner;
     enum lock_request_state state;
     uint64_t request_id;
-    struct pawl_lock *unconfirmed; /* in REQUEST_CONFIRMING */
+    /* A granted lock that must not be used until the store has confirmed it. Valid in
+     * REQUEST_CONFIRMING. */
+    struct pawl_lock *unconfirmed;
     int64_t started_ms;
-    int64_t recheck_ms;      /* when a step is retried; 0: never */
-    const char *busy_reason; /* after PAWL_EBUSY; NULL for an ordinary holder */
-    bool is_stuck;           /* after PAWL_EBUSY: the lock will not become free by itself */
+    /* When lock_request_tick() retries the current step; 0 if no retry is due. */
+    int64_t recheck_ms;
+    /* After PAWL_EBUSY, a message about what is in the way. NULL if that is just an ordinary
+     * holder. */
+    const char *busy_reason;
+    /* After PAWL_EBUSY: no ordinary holder was found, and the lock may never become free by
+     * itself. */
+    bool is_stuck;
     bool wait_reported;
     bool outage_reported;
     bool canceled;
@@ -77,10 +92,11 @@ struct lock_request {
 int lock_request_open(struct lock_request *request);
 void lock_request_close(struct lock_request *request);
 
-/* Starts an attempt, which calls done() once, possibly before this function returns. All attempts
- * share one wait timeout. */
+/* Starts acquiring the lock. done() is called exactly once, possibly before this function returns.
+ * If the request is started again later, it gets only what is left of the wait timeout. */
 void lock_request_start(struct lock_request *request);
-/* Ends the current attempt early. done() may still receive a lock. */
+/* Cancels the running acquire. done() is still called, and receives the lock if it was granted
+ * first. */
 void lock_request_cancel(struct lock_request *request);
 
 /* Returns the poll() timeout after which lock_request_tick() is due. */
@@ -93,7 +109,8 @@ int64_t lock_request_remaining_ms(const struct lock_request *request);
 /* Warns once, when @lock has used two thirds of its maximum hold. Returns the milliseconds until
  * then, or -1 if no warning is left. */
 int64_t warn_before_max_hold(struct lock_request *request, struct pawl_lock *lock);
-/* Like result_text() for a lock that has ended. Explains the maximum hold if that was the cause. */
+/* Returns a message that explains why @lock has ended. It is result_text(@result), or advice on
+ * --max-hold if the maximum hold time was the cause. */
 const char *loss_text(const struct pawl_lock *lock, int result);
 
 #endif

@@ -1,4 +1,5 @@
-/* Options shared by all commands. */
+/* Parses the command line, the environment and the configuration file, and opens the client. See
+ * options.h. */
 #include "common/options.h"
 
 #include <errno.h>
@@ -46,14 +47,15 @@ static const struct option_spec settings[] = {
     { "version", OPTION_FLAG, .variable = &common_options.version },
     { "connect-timeout", OPTION_DURATION, .variable = &common_options.client.connect_timeout_ms },
     { "command-timeout", OPTION_DURATION, .variable = &common_options.client.command_timeout_ms },
-    /* Last, because on the command line only pawl break has it. */
+    /* "audit" must stay last, where N_COMMON excludes it. The configuration file can always set it,
+     * but only pawl break accepts it on the command line. */
     { "audit", OPTION_STRING, .variable = &common_options.audit },
 };
 
 #define N_SETTINGS (sizeof settings / sizeof settings[0])
 #define N_COMMON (N_SETTINGS - 1)
 #define COMMON_LETTERS "hqvu:j"
-#define MAX_OPTIONS 48  /* common and own options of one command */
+#define MAX_OPTIONS 48  /* the most options that one command can have, including the common ones */
 #define FIRST_CODE 1000 /* getopt_long() returns this plus the index of a long option */
 #define FD_PATH "/proc/self/fd/"
 
@@ -103,8 +105,8 @@ static void store_option(const struct option_spec *spec, const char *text)
         *(int64_t *)spec->variable = parse_duration(name, text);
 }
 
-/* Returns a copy of a URL argument. Overwrites the original, which ps shows, with its redacted
- * form, truncated to fit. */
+/* Hides the password of a URL argument from ps: overwrites @argument with the redacted URL,
+ * truncated to fit. Returns a copy of the original URL. */
 static const char *hide_password(char *argument)
 {
     const char *url = format_text("%s", argument), *redacted = format_url(url);
@@ -114,7 +116,8 @@ static const char *hide_password(char *argument)
     return url;
 }
 
-/* Returns the option for a result of getopt_long(), or the end of @specs. */
+/* Returns the option for which getopt_long() has returned @code, or the terminating entry of @specs
+ * if there is none. */
 static const struct option_spec *find_option(const struct option_spec *specs, int code)
 {
     if (code >= FIRST_CODE)
@@ -130,7 +133,7 @@ static _Noreturn void exit_bad_option(const struct option_spec *specs, int code,
     const char *name = optopt >= FIRST_CODE ? format_text("--%s", find_option(specs, optopt)->name)
                                             : format_text("-%c", optopt);
 
-    if (optopt == 0) /* Omit the value: it could be a password. */
+    if (optopt == 0) /* print only the unknown option's name: its value could be a password */
         exit_usage(_("unknown or ambiguous option '%s'"),
                    format_text("%.*s", (int)strcspn(word, "=: "), word));
     if (code == ':')
@@ -138,8 +141,9 @@ static _Noreturn void exit_bad_option(const struct option_spec *specs, int code,
     exit_usage(optopt >= FIRST_CODE ? _("%s takes no value") : _("unknown option %s"), name);
 }
 
-/* getopt_long() accepts some typing errors as something else: it completes "--key" to "--key-file",
- * and takes the next option as the value of one whose variable was empty. */
+/* Exits with a usage error for two mistakes that getopt_long() accepts. It completes an
+ * abbreviation such as "--key" to "--key-file". And in "--prefix $EMPTY --json", it takes the next
+ * option as the missing value. */
 static void check_spelling(const struct option_spec *spec, bool is_long, char **argv)
 {
     bool has_separate_value = optarg != NULL && optarg == argv[optind - 1];
@@ -153,7 +157,8 @@ static void check_spelling(const struct option_spec *spec, bool is_long, char **
                    spec->name);
 }
 
-/* "-url" would be -u with the value "rl". */
+/* Exits with a usage error if @word is a long option with only one dash. getopt_long() would read
+ * "-url" as -u with the value "rl". */
 static void check_single_dash(const struct option_spec *specs, const char *word)
 {
     for (; word[0] == '-' && specs->type != OPTION_END; specs++)
@@ -192,7 +197,8 @@ static bool parse_command_line(int argc, char **argv, const char *shorts,
     while ((code = getopt_long(argc, argv, shorts, longs, NULL)) != -1) {
         const struct option_spec *spec = find_option(specs, code);
 
-        /* The word of this option is one of those since the previous option. */
+        /* A short option may be a mistyped long one, such as "-url". getopt_long() does not say
+         * which argument it came from, so check all arguments since the previous option. */
         for (int i = next; code < FIRST_CODE && i < MAX(optind, next + 1); i++)
             check_single_dash(specs, argv[i]);
         if (spec->type == OPTION_END)
@@ -207,7 +213,8 @@ static bool parse_command_line(int argc, char **argv, const char *shorts,
             common_options.given |= 1u << (spec - specs);
         message_init(common_options.command, common_options.json, common_options.quiet);
     }
-    /* Not before the end, because a mistyped word such as "-shard" contains -h. */
+    /* Act on --help only after all options have been accepted. A mistyped option such as "-shard"
+     * contains -h, and must cause an error instead of a successful exit. */
     if (common_options.help) {
         (void)fputs(i18n_translate(common_options.help_text), stdout);
         exit_program(EXIT_OK);
@@ -217,7 +224,8 @@ static bool parse_command_line(int argc, char **argv, const char *shorts,
     return optind > next;
 }
 
-/* "host:6379" is an address too, but it cannot be told from a lock name. */
+/* Returns true if @word is clearly a store's URL or connection string. A plain "host:6379" does not
+ * count, because it could also be a lock name. */
 static bool is_address(const char *word)
 {
     char redacted[1];
@@ -229,8 +237,8 @@ static bool is_address(const char *word)
 void options_parse(int argc, char **argv, const struct option_spec *own)
 {
     (void)parse_command_line(argc, argv, ":" COMMON_LETTERS, own);
-    /* "pawl doctor URL" would check the configured store instead, and print the URL's password as
-     * part of a lock name. */
+    /* Reject a store address that is given without --url. "pawl doctor URL" would otherwise check
+     * the default store, and print the URL, including its password, as a lock name. */
     for (int i = optind; i < argc; i++)
         if (is_address(argv[i]))
             exit_usage(_("'%s' is the address of a store: write --url before it"),
@@ -255,7 +263,8 @@ static const struct option_spec *find_setting(const char *name)
     return NULL;
 }
 
-/* Validates an entry, and applies it if the option is still unset. */
+/* Validates one entry of the configuration file, and applies it unless that option has already been
+ * set. */
 static void apply_config_entry(const char *path, const struct config_entry *entry)
 {
     const struct option_spec *setting = find_setting(entry->name);
@@ -284,8 +293,9 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
     } else if ((field == &common_options.url || field == &common_options.client.prefix) &&
                common_options.config != NULL && !was_given(setting) &&
                strcmp(*(const char **)field, value) != 0) {
-        /* If a forgotten variable on one host overrides the shared file, that host uses different
-         * locks and excludes nobody. So say when this happens. */
+        /* Tell the user that an environment variable overrides the file given with --config. If it
+         * was forgotten on one host, that host uses another store or prefix, and its locks do not
+         * exclude the other hosts. */
         print_notice(_("%s overrides the config file"),
                      field == &common_options.url ? "PAWL_URL" : "PAWL_PREFIX");
     }
@@ -301,14 +311,16 @@ static const char *default_config_path(void)
 
     if (base != NULL && base[0] == '/') {
         const char *path = format_text("%s%s/pawl/config", base, use_xdg ? "" : "/.config");
-        /* EACCES is normal under sudo, where HOME may belong to another user. */
+        /* Skip the user's file if it is missing or access is denied. EACCES is normal under sudo,
+         * where HOME may belong to another user. */
         if (access(path, R_OK) == 0 || (errno != ENOENT && errno != ENOTDIR && errno != EACCES))
             return path;
     }
     return access(system_path, F_OK) < 0 && errno == ENOENT ? NULL : system_path;
 }
 
-/* An unreadable file is an error: without its URL or prefix, pawl would use different locks. */
+/* Reads the configuration file, if there is one, and applies its entries. Exits if it cannot be
+ * read: without the file's URL or prefix, pawl could take different locks than the other hosts. */
 static void load_config(void)
 {
     const char *path =
@@ -326,7 +338,7 @@ static void load_config(void)
     else if (rc < 0)
         print_error(_("cannot read the config file %s: %s"), path, strerror(-rc));
     if (rc == -EMFILE || rc == -ENFILE || rc == -ENOMEM || rc == -EIO)
-        exit_program(EXIT_REFUSED); /* may be temporary */
+        exit_program(EXIT_REFUSED); /* not a usage error: the system's failure may be temporary */
     if (rc < 0)
         exit_program(EXIT_USAGE);
     for (size_t i = 0; i < file->count; i++)
@@ -355,8 +367,10 @@ void options_load_defaults(void)
     before = *client;
     in_url = find_url_password();
     load_config();
-    /* A password from a higher-precedence source replaces the file's password, whatever its form. A
-     * password in a URL also replaces the user that the file's password belongs to. */
+    /* A password from the command line or the environment replaces the one in the configuration
+     * file, even if one is a password file and the other a variable or part of a URL. The file's
+     * user name is dropped too if the URL has its own user, or if the URL's password has replaced
+     * the file's. */
     if (before.password_file != NULL || before.password_env != NULL || in_url != NULL) {
         bool from_file = client->password_file != before.password_file ||
                          client->password_env != before.password_env;
@@ -373,7 +387,8 @@ void options_load_defaults(void)
     message_set_store(store_is_redis());
 }
 
-/* The redacted form of a connection string begins with its scheme. */
+/* Looks at the redacted address, which begins with a scheme even if the original is a connection
+ * string such as "host:6379,ssl=true". */
 bool store_is_redis(void)
 {
     const char *url = common_options.url != NULL ? format_url(common_options.url) : "";
@@ -382,8 +397,9 @@ bool store_is_redis(void)
            strncmp(url, "redlock", strlen("redlock")) == 0;
 }
 
-/* The library rereads credential files when it reconnects, but a pipe such as <(command) can be
- * read only once. Returns the path of an in-memory copy of such a file, otherwise @path. */
+/* If @path is a pipe, such as <(command), copies its contents to an in-memory file and returns that
+ * file's path. Otherwise returns @path. A pipe can be read only once, but the library reads
+ * credential files again when it reconnects. */
 static const char *buffer_pipe(const char *path)
 {
     char data[4096];
@@ -441,7 +457,8 @@ const char *hint_options(void)
             continue;
         value = s->variable == &common_options.url ? format_url(common_options.url)
                                                    : *(const char **)s->variable;
-        if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0) /* useless to another process */
+        /* Omit a path in /proc/self/fd, which would not work in the suggested command's process. */
+        if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0)
             line = append_option(line, s->name, value);
     }
     if (common_options.insecure)

@@ -16,10 +16,11 @@ struct option_spec;
 
 struct common_options {
     const char *command;   /* the subcommand's name; NULL before it is known */
-    const char *help_text; /* untranslated */
-    unsigned given;        /* bit mask of settings that came from the command line */
-    const struct option_spec *own_settings; /* strings that the file may also set, or NULL */
-    struct config_file config_file;         /* owns the strings that came from it */
+    const char *help_text; /* the output of --help, in English; translated when it is printed */
+    unsigned given; /* one bit for each entry of settings[] that was set on the command line */
+    /* The program's own string options that the configuration file may also set, or NULL. */
+    const struct option_spec *own_settings;
+    struct config_file config_file; /* the parsed file; options that it has set point into it */
 
     struct pawl_client_options client; /* prefix, credentials, TLS and timeouts */
     const char *url;
@@ -34,7 +35,8 @@ struct common_options {
 };
 extern struct common_options common_options;
 
-/* The comments give the type of the variable that receives the value. */
+/* The type of an option's value. The comments name the C type that option_spec.variable must point
+ * to. */
 enum option_type {
     OPTION_END,
     OPTION_FLAG,     /* bool */
@@ -43,14 +45,14 @@ enum option_type {
     OPTION_NUMBER    /* int64_t, from min to max */
 };
 
-/* One of a command's own options. An array of them ends with { 0 }. */
+/* Describes one command-line option. An array of these ends with { 0 }. */
 struct option_spec {
-    const char *name; /* without "--"; NULL if there is only a letter */
+    const char *name; /* the long name without "--"; NULL if there is only a short option */
     enum option_type type;
     void *variable;
     int64_t min, max;
-    const char *endless; /* a word that a duration also accepts, stored as -1 */
-    const char *implied; /* if set, the option takes no value and stores this one */
+    const char *endless; /* for a duration: a word such as "forever" that is stored as -1 */
+    const char *implied; /* if set, the option takes no argument and acts as if given this text */
     char letter;
     void (*apply)(const char *text); /* if set, it is called instead of storing the value */
 };
@@ -68,10 +70,11 @@ void options_load_defaults(void);
 /* Like options_load_defaults(), and also requires a store URL. */
 void options_finish(void);
 
-/* Whether the configured store is Redis, in any topology, or Redlock. */
+/* Returns true if the configured store is Redis: a single server, Sentinel, Cluster or Redlock. */
 bool store_is_redis(void);
 
-/* Returns the options that select the same store in another command, each after a space. */
+/* Returns the options, such as --url and --prefix, that a suggested pawl command needs to reach the
+ * same store. Each is preceded by a space. */
 const char *hint_options(void);
 /* Returns "pawl COMMAND OPTIONS NAME", a shell command for a message to suggest. The options select
  * the same store. A password in the URL is redacted. */

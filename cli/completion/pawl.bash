@@ -3,7 +3,7 @@
 
 # Completes lock names. Bash splits words at ':', so only the part after the last ':' is returned.
 # Names with JSON escapes that cannot be decoded in this locale are skipped.
-# The shell is frozen meanwhile, so a slow or silent store gives no names.
+# The shell is blocked during completion, so give up if the store takes longer than 1.5 s.
 _pawl_names()
 {
     local line=${COMP_LINE:0:COMP_POINT} typed before name
@@ -59,7 +59,7 @@ _pawl()
     *) words='' ;;
     esac
     if [[ -z $words && $cur == -* ]]; then
-        # A command's own options start the indented lines of its help.
+        # Take the command's own options from its help, where they begin the indented lines.
         words="$common $(pawl help "$command" 2>/dev/null |
             grep -oE '^  (-[A-Za-z-]+, )*--[a-z-]+' | grep -oE -- '--[a-z-]+')"
     elif [[ -z $words && -z $command ]]; then

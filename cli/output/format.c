@@ -1,3 +1,4 @@
+/* Formats values as strings that are never freed. See format.h. */
 #include "output/format.h"
 
 #include <stdarg.h>
@@ -14,7 +15,8 @@
 #include "output/printable.h"
 #include "support/duration.h"
 
-/* The results form a list so that leak checkers see them as reachable. */
+/* Formatted strings are never freed. This list keeps them reachable, so that leak checkers do not
+ * report them. */
 static struct formatted_text {
     struct formatted_text *next;
     char text[];

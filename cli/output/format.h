@@ -9,15 +9,16 @@
 
 char *format_text(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 char *format_text_va(const char *fmt, va_list ap) __attribute__((format(printf, 1, 0)));
-/* For example "350ms" or "3m20s". */
+/* Formats a duration for people, for example as "350ms" or "3m20s". */
 const char *format_duration(int64_t ms);
-/* Unix milliseconds as "2026-11-29T15:54:43Z". */
+/* Formats a Unix time in milliseconds as UTC, for example "2026-11-29T15:54:43Z". */
 const char *format_time(int64_t ms);
-/* A lock name, escaped by printable(). */
+/* Returns a lock name with control characters and invalid UTF-8 escaped, so that it is safe to
+ * print. */
 const char *format_name(const char *name, size_t len);
-/* A URL whose passwords are replaced with "***". */
+/* Returns @url with its passwords replaced by "***". */
 char *format_url(const char *url);
-/* One word of a shell command, quoted if necessary. */
+/* Returns @word as one argument of a shell command, quoted if necessary. */
 const char *format_shell_word(const char *word);
 
 #endif

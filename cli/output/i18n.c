@@ -10,7 +10,8 @@
 
 static bool chinese;
 
-/* The catalog is UTF-8 and is not converted to other encodings. */
+/* Returns true if @locale uses UTF-8 or names no encoding. Other locales get English messages,
+ * because the Chinese catalog is UTF-8 and is not converted. */
 static bool is_utf8(const char *locale)
 {
     const char *code = strchr(locale, '.');

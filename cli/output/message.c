@@ -28,9 +28,11 @@ static const char *command_name;
 static bool as_json;
 static bool be_quiet;
 static bool uses_redis;
-static struct deferred_messages *deferred; /* NULL: writes may block */
+/* The buffer for messages while stderr is full. If it is NULL, writing a message may block. */
+static struct deferred_messages *deferred;
 
-/* In the order of enum cli_exit, from EXIT_USAGE. */
+/* The reasons that --exit accepts. They must be in the order of enum cli_exit, starting with
+ * EXIT_USAGE. */
 static const char *const exit_reasons[] = { "usage", "busy",     "unreachable", "denied",
                                             "lost",  "max-hold", "refused",     "unknown" };
 static int exit_map[] = { EXIT_USAGE, EXIT_BUSY,     EXIT_UNREACHABLE, EXIT_DENIED,
@@ -55,7 +57,8 @@ int exit_code_for(int result)
         return EXIT_NO;
     switch (pawl_result_class(result)) {
     case PAWL_CLASS_USAGE:
-        /* The command line is valid, but the key is in use for something else. */
+        /* A key that holds other data, or is locked in an incompatible mode, is not a usage error
+         * of this command: its command line is valid. */
         return result == PAWL_EWRONGTYPE || result == PAWL_EMODE ? EXIT_REFUSED : EXIT_USAGE;
     case PAWL_CLASS_UNAVAILABLE:
         return EXIT_UNREACHABLE;
@@ -134,7 +137,8 @@ static void write_line(const char *line, size_t len)
     while (len > 0) {
         ssize_t n;
 
-        /* Wait in poll(): another process may have made stderr non-blocking. */
+        /* Wait in poll() instead of in write(), because another process may have made stderr
+         * non-blocking. After message_defer(), do not wait at all, and buffer the line instead. */
         if (poll(&writable, 1, deferred == NULL ? -1 : 0) == 0 && deferred != NULL) {
             defer_line(line, len);
             return;
@@ -161,7 +165,8 @@ void message_flush_deferred(void)
     write_line(text, strlen(text));
 }
 
-/* The library's threads log through this function, so it uses no shared buffers. */
+/* Prints one message on stderr, as text or JSON. It must be thread-safe, because the library's log
+ * thread also calls it. So it uses local buffers instead of format_text(). */
 __attribute__((format(printf, 1, 0))) static void print_formatted(const char *fmt, va_list ap)
 {
     char raw[MESSAGE_TEXT_SIZE], text[MESSAGE_TEXT_SIZE];
@@ -267,7 +272,7 @@ int flush_output(int rc)
     if (fflush(stdout) == 0 && !ferror(stdout))
         return rc;
     print_error(_("cannot write the output: %s"), strerror(errno));
-    clearerr(stdout); /* report it only once */
+    clearerr(stdout); /* so that the next flush does not report the same error again */
     return EXIT_REFUSED;
 }
 

@@ -29,23 +29,26 @@ enum cli_exit {
 bool is_failure(int result);
 /* Maps a library result to an exit code. */
 int exit_code_for(int result);
-/* For --exit: sets what exit_code_mapped() returns for a @reason such as "busy", if it exists. */
+/* These implement --exit. exit_code_override() replaces the exit code for a @reason such as "busy"
+ * with @value, and returns false if the reason is unknown. exit_code_mapped() applies the
+ * replacements to @code. */
 bool exit_code_override(const char *reason, int value);
 int exit_code_mapped(int code);
 
-/* Flushes stdout and exits with exit_code_mapped(@code). */
+/* Flushes stdout and exits with @code, or with the code that --exit has put in its place. */
 _Noreturn void exit_program(int code);
 /* Prints the message and a pointer to --help, and exits with EXIT_USAGE. */
 _Noreturn void exit_usage(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 /* Returns the result of an allocation, or exits with EXIT_REFUSED if it is NULL. */
 void *check_allocation(void *memory) __attribute__((returns_nonnull));
 
-/* @command is the subcommand's name, or NULL. */
+/* Applies --json and --quiet to later messages. @command is the subcommand that a usage error
+ * refers to, or NULL. */
 void message_init(const char *command, bool json, bool quiet);
 
-/* For a program other than pawl: its name in messages. */
+/* Sets the program name that begins each message. The default is "pawl". */
 void message_set_program(const char *name);
-/* Selects the advice in messages. Only Redis has pawl acl. */
+/* Sets whether the store is Redis. Only then does a permission error suggest pawl acl. */
 void message_set_store(bool is_redis);
 
 /* Prints "pawl: ..." on stderr, or {"message": ...} with --json. Escapes control characters. */
@@ -53,24 +56,28 @@ void print_error(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 /* Like print_error(), but suppressed by --quiet. */
 void print_notice(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 
-/* After message_defer(), messages that would block are stored in @buffer, which may be shared
- * between processes. Messages that do not fit are dropped. */
+/* A buffer for messages that cannot be written to stderr without blocking. It is used after
+ * message_defer(), so that a full pipe cannot stall a process that holds a lock. It may be in
+ * memory that several processes share. Messages that do not fit are dropped. */
 struct deferred_messages {
     atomic_size_t n;
     char text[8192];
 };
 void message_defer(struct deferred_messages *buffer);
 
-/* Writes any deferred messages. Restores the signals first, so that one can end a blocked write. */
+/* Writes the messages that were buffered since message_defer(), and may block. It unblocks signals
+ * first, so that Ctrl-C can still end the program if stderr stays full. */
 void message_flush_deferred(void);
 
-/* Whether PAWL_ENOPERM with this detail may come from a Redis ACL, and not from a proxy. */
+/* Returns true if a PAWL_ENOPERM with the message @detail could be fixed by changing a Redis ACL.
+ * That is not so for other stores, or if a proxy has refused the command. */
 bool acl_may_help(const char *detail);
 /* Returns advice for PAWL_ENOPERM on Redis. */
 const char *permission_hint(void);
 /* Prints a library result with pawl_error_detail(). Returns the matching exit code. */
 int print_failure(const char *what, int result);
-/* Like print_failure(), for pawl_list(). */
+/* Prints why pawl_list() has failed, with a hint at the permissions that listing needs. Returns the
+ * exit code. */
 int print_list_failure(int result);
 /* Prints @what and errno. Returns EXIT_REFUSED. */
 int print_system_error(const char *what);

@@ -94,7 +94,8 @@ bool is_printable(const void *bytes, size_t n)
     return true;
 }
 
-/* Approximates wcwidth(), which needs an installed locale. */
+/* Returns how many terminal columns a code point takes. This approximates wcwidth(), which cannot
+ * be used because it needs an installed locale. */
 static size_t point_columns(unsigned point)
 {
     if ((point >= 0x300 && point <= 0x36f) || point == 0x200d ||
@@ -143,7 +144,7 @@ const char *shell_word(const char *word, char *quoted)
 {
     static const char safe[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                                "_-./:@%+=,";
-    /* bash, zsh and ksh read $'\x0a' as a newline. */
+    /* Write unprintable characters in the form $'\x0a', which bash, zsh and ksh understand. */
     bool escape = !is_printable(word, strlen(word));
     char *out;
 

@@ -1,4 +1,4 @@
-/* Builds the job's environment and starts the job. */
+/* Builds the environment for the job of pawl run (the user's command), and starts the job. */
 #include <errno.h>
 #include <inttypes.h>
 #include <signal.h>
@@ -23,13 +23,15 @@
 #include "sys/clock.h"
 #include "sys/signals.h"
 
-/* systemd's socket activation and watchdog variables must name the job's PID, not the frontend's.
- * The job appends it to these settings. */
+/* systemd sets these variables to the PID of pawl run, for socket activation and for its watchdog.
+ * The job would ignore those features unless the variables have its own PID, so it appends that PID
+ * to these strings before exec. */
 static char pid_settings[][32] = { "LISTEN_PID=", "WATCHDOG_PID=" };
 #define N_PID_SETTINGS (sizeof pid_settings / sizeof pid_settings[0])
 
-/* Returns an object that maps the escaped lock name of each enclosing run to its owner. PAWL_KEY
- * and PAWL_OWNER describe the innermost run, and PAWL_OUTER is such an object for the others. */
+/* Returns a JSON object that maps the escaped lock name of each enclosing pawl run to its owner, or
+ * NULL if there is no such run. The variables PAWL_KEY and PAWL_OWNER describe the innermost run,
+ * and PAWL_OUTER has such an object for the runs around it. */
 static json_t *enclosing_runs(void)
 {
     const char *name = getenv("PAWL_KEY"), *outer = getenv("PAWL_OUTER");
@@ -53,7 +55,8 @@ const char *job_outer_owner(const struct lock_args *lock)
     return owner;
 }
 
-/* Returns NULL without an enclosing run of another lock. */
+/* Returns the job's variable "PAWL_OUTER=...", which lists the other locks that enclosing pawl runs
+ * hold, so that a nested run can re-enter them. Returns NULL if there are none. */
 static char *outer_setting(const struct lock_args *lock)
 {
     json_t *runs = enclosing_runs();
@@ -67,7 +70,8 @@ static char *outer_setting(const struct lock_args *lock)
     return setting;
 }
 
-/* True if password_env or sentinel_password_env in @url names the variable of @setting. */
+/* Returns true if @setting, an environment entry "NAME=VALUE", is the variable from which @url
+ * takes a password, through password_env or sentinel_password_env. */
 static bool url_names_variable(const char *url, const char *setting)
 {
     size_t len = strcspn(setting, "=");
@@ -99,9 +103,12 @@ static bool holds_password(const char *setting)
 
 static char *url_setting_without_passwords(const char *url)
 {
-    char *without = format_text("%s(invalid URL)", url); /* room for either result */
+    /* Allocate a buffer that is large enough for either output of pawl_url_redact(): the URL
+     * without passwords, or "(invalid URL)". */
+    char *without = format_text("%s(invalid URL)", url);
 
-    /* In "redis://word@host", the word is a user name only if the password has another source. */
+    /* In "redis://word@host", the word may be a password, unless the password comes from a file or
+     * a variable. The job must not see it, so do not pass such a URL on. */
     if (strstr(format_url(url), "://***@") != NULL && strcasestr(url, "password_") == NULL &&
         common_options.client.password_file == NULL && common_options.client.password_env == NULL)
         return format_text("PAWL_URL=(invalid URL)");
@@ -109,10 +116,12 @@ static char *url_setting_without_passwords(const char *url)
     return format_text("PAWL_URL=%s", without);
 }
 
-/* Returns what the job inherits in place of @setting, or NULL for nothing. */
+/* Returns the environment entry that the job gets in place of @setting, or NULL if the job must not
+ * inherit that variable. */
 static char *inherited_setting(const struct run *run, char *setting)
 {
-    /* systemd's LISTEN_PIDFDID identifies the frontend and would not match the job. */
+    /* Variables that the job does not inherit. The PAWL_ variables are set anew for this lock.
+     * systemd's LISTEN_PIDFDID identifies the pawl process, and would not match the job. */
     static const char *const withheld[] = { "PAWL_KEY",      "PAWL_FENCE", "PAWL_OWNER",
                                             "PAWL_DEADLINE", "PAWL_OUTER", "LISTEN_PIDFDID" };
     const char *value = value_of(setting, "PAWL_URL");
@@ -130,7 +139,8 @@ static char *inherited_setting(const struct run *run, char *setting)
     return !run->pass_url && holds_password(setting) ? NULL : setting;
 }
 
-/* PAWL_DEADLINE is Unix time in seconds, or empty if there is no deadline. */
+/* Returns the job's variable "PAWL_DEADLINE=...": the Unix time in seconds at which the job will be
+ * stopped, or an empty value if there is no limit. */
 static char *deadline_setting(int64_t left_ms)
 {
     struct timespec now;
@@ -142,7 +152,7 @@ static char *deadline_setting(int64_t left_ms)
                        (long long)now.tv_sec + (now.tv_nsec / NS_PER_MS + left_ms) / 1000);
 }
 
-/* The caller frees only the array. */
+/* Builds the job's environment. The caller frees the array, but not the strings in it. */
 static char **job_environment(const struct run *run, struct pawl_lock *lock, int64_t left_ms)
 {
     size_t n = 0;
@@ -150,7 +160,8 @@ static char **job_environment(const struct run *run, struct pawl_lock *lock, int
 
     while (environ[n] != NULL)
         n++;
-    env = next = check_allocation(calloc(n + 6, sizeof *env)); /* five more settings, and NULL */
+    /* Leave room for five PAWL_ variables and the final NULL. */
+    env = next = check_allocation(calloc(n + 6, sizeof *env));
     for (char **setting = environ; *setting != NULL; setting++)
         if ((*next = inherited_setting(run, *setting)) != NULL)
             next++;
@@ -162,7 +173,8 @@ static char **job_environment(const struct run *run, struct pawl_lock *lock, int
     return env;
 }
 
-/* Runs between fork and exec, where snprintf() is not safe. */
+/* Appends this process's PID to each string in pid_settings. It converts the number by hand,
+ * because snprintf() is not safe between fork and exec. */
 static void complete_pid_settings(void)
 {
     char digits[16] = "", *first = &digits[sizeof digits - 1];
@@ -173,11 +185,13 @@ static void complete_pid_settings(void)
         (void)stpcpy(strchr(pid_settings[i], '\0'), first);
 }
 
-/* The parent has threads, so only async-signal-safe calls are allowed here. */
+/* Executes the job in the forked child. The parent has threads, so only async-signal-safe calls are
+ * allowed here. */
 static _Noreturn void exec_job(const struct run *run, char **env, pid_t supervisor, pid_t group,
                                int64_t begin_by_ns)
 {
-    /* Die with the supervisor. getppid() detects a death before the prctl() call. */
+    /* Have the kernel kill the job if the supervisor, which holds the lock, dies. getppid() then
+     * detects a supervisor that died before the prctl() call. */
     (void)prctl(PR_SET_PDEATHSIG, SIGKILL);
     if (getppid() != supervisor)
         _exit(EXIT_LOST);
@@ -185,7 +199,8 @@ static _Noreturn void exec_job(const struct run *run, char **env, pid_t supervis
         (void)setpgid(0, group);
     complete_pid_settings();
     signals_restore();
-    /* The lease may have expired if the process was suspended after the grant. */
+    /* Do not start the job if the lease may have expired, as when this process was suspended after
+     * the lock was granted. */
     if (boot_ns() >= begin_by_ns) {
         atomic_store(&run->shared->exec_error, ETIME);
         _exit(EXIT_LOST);

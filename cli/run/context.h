@@ -25,28 +25,35 @@
 /* What to do with processes that outlive the job. */
 enum leftover { LEFTOVER_STOP, LEFTOVER_WAIT, LEFTOVER_LEAVE };
 
-/* Shared memory. */
+/* The state that the frontend, the supervisor and the job (until exec) share through mmap(). */
 struct run_shared {
-    _Atomic int64_t kill_by_ns; /* CLOCK_BOOTTIME at which the frontend kills the job; 0: no job */
-    atomic_int exit_code;       /* -1 until the supervisor finishes */
-    atomic_int stop_code;       /* pawl's own code once it is stopping the job, otherwise -1 */
-    atomic_int exec_error; /* errno if the job could not be executed; ETIME: the lock had expired */
-    atomic_int exit_signal; /* signal that ended the job or the wait, or 0 */
+    /* When the frontend kills the job, on CLOCK_BOOTTIME. This is just before the lease expires,
+     * and the supervisor moves it with each renewal. 0 while no job is running. */
+    _Atomic int64_t kill_by_ns;
+    atomic_int exit_code; /* exit code of pawl run; -1 until the supervisor finishes */
+    /* The exit code that says why the supervisor is stopping the job, such as EXIT_LOST. -1 if it
+     * is not doing so. */
+    atomic_int stop_code;
+    /* The errno of a failed exec of the job, or ETIME if the lock expired before the exec.
+     * Otherwise 0. */
+    atomic_int exec_error;
+    atomic_int exit_signal; /* the signal that ended the job or the wait for the lock, or 0 */
     struct deferred_messages messages;
 };
 
-/* Set up before the supervisor is forked, and constant from then on. */
+/* The settings of one pawl run. They are filled in before the supervisor process is forked, and do
+ * not change afterwards. */
 struct run {
     struct lock_args lock;
-    char **argv;             /* the job, NULL-terminated */
+    char **argv;             /* the job's command line, ending with NULL */
     const char *outer_owner; /* owner of an enclosing pawl run of this lock, or NULL */
-    const char *on_busy;     /* "fail", "skip" or NULL */
+    const char *on_busy;     /* the value of --on-busy: "fail", "skip" or NULL */
     bool new_owner;
     bool no_renew;
     bool with_parent;
     bool pass_url;
     enum leftover leftover;
-    int parent_fd; /* pidfd for --with-parent, or -1 */
+    int parent_fd; /* with --with-parent, a pidfd of the parent process; otherwise -1 */
     int signal_fd;
     struct run_shared *shared;
     pid_t frontend;
@@ -75,9 +82,10 @@ int supervisor_run(const struct run *run, int socket);
 
 /* Returns the owner of an enclosing pawl run of the same lock, from the environment, or NULL. */
 const char *job_outer_owner(const struct lock_args *lock);
-/* Forks the job into process group @group (0: a new group; -1: the caller's). @left_ms is the time
- * until the job receives SIGTERM, or PAWL_UNLIMITED. The child does not exec after @begin_by_ns
- * (CLOCK_BOOTTIME). Returns the PID, or -1 after printing an error. */
+/* Starts the job in the process group @group; 0 means a new group, and -1 the caller's group.
+ * @left_ms is the time until the job will receive SIGTERM, or PAWL_UNLIMITED. If @begin_by_ns
+ * (CLOCK_BOOTTIME) passes before the exec, the lock may have expired and the child exits instead.
+ * Returns the PID, or -1 after printing an error. */
 pid_t job_start(const struct run *run, struct pawl_lock *lock, int64_t left_ms, pid_t group,
                 int64_t begin_by_ns);
 /* Prints the exec error of a reaped job, if any. Returns false if the lock expired before exec. */

@@ -24,17 +24,22 @@
 
 struct frontend {
     struct run *run;
-    pid_t supervisor; /* 0 after it is reaped */
+    pid_t supervisor; /* 0 once the supervisor has exited and been reaped */
     int socket;
     int timer;
-    int parent; /* pidfd for --with-parent, or -1 */
+    int parent; /* with --with-parent, a pidfd of the parent process; otherwise -1 */
     bool job_in_group;
-    unsigned long long start_ticks; /* older processes are not part of the job */
+    /* Descendants that started before this time, in clock ticks since boot, are not part of the job
+     * and are never killed. */
+    unsigned long long start_ticks;
     struct termios modes;
-    bool modes_saved; /* false without a terminal, in the background, or in a pipeline */
+    /* `modes` has terminal settings to restore. False without a terminal, in the background, and if
+     * stdout is a pipe. */
+    bool modes_saved;
 };
 
-/* Saves the modes, because a killed job cannot restore them. Returns false without a terminal. */
+/* Saves the terminal's settings, because a job that is killed cannot undo its changes to them.
+ * Returns false if there is no terminal. */
 static bool save_terminal(struct frontend *f)
 {
     int fd = open("/dev/tty", O_RDWR | O_CLOEXEC | O_NOCTTY);
@@ -42,14 +47,16 @@ static bool save_terminal(struct frontend *f)
 
     if (fd < 0)
         return false;
-    /* The reader of a pipe, such as a pager, may set its own terminal modes. */
+    /* Save nothing if stdout is a pipe. Its reader, such as a pager, may change the terminal's
+     * settings itself, and restoring ours would disturb it. */
     if (fstat(STDOUT_FILENO, &out) < 0 || !(S_ISFIFO(out.st_mode) || S_ISSOCK(out.st_mode)))
         f->modes_saved = tcgetpgrp(fd) == getpgrp() && tcgetattr(fd, &f->modes) == 0;
     close(fd);
     return true;
 }
 
-/* Restores the modes unless another live group is in the foreground. SIGTTOU must be blocked. */
+/* Restores the saved terminal settings, unless another process group that still exists is in the
+ * foreground. SIGTTOU must be blocked, or the change could stop this process. */
 static void restore_terminal(const struct frontend *f)
 {
     int fd = f->modes_saved ? open("/dev/tty", O_RDWR | O_CLOEXEC | O_NOCTTY) : -1;
@@ -58,7 +65,8 @@ static void restore_terminal(const struct frontend *f)
     if (fd < 0)
         return;
     group = tcgetpgrp(fd);
-    /* A killed interactive shell leaves an empty process group in the foreground. */
+    /* If the job was an interactive shell and has been killed, its empty process group is still in
+     * the foreground. Take the terminal back. */
     if (group > 1 && group != getpgrp() && kill(-group, 0) < 0 && errno == ESRCH &&
         tcsetpgrp(fd, getpgrp()) == 0)
         group = getpgrp();
@@ -75,7 +83,9 @@ static void notify_supervisor(struct frontend *f, enum run_message_type type, in
     (void)send(f->socket, &m, sizeof m, MSG_NOSIGNAL);
 }
 
-/* Also reaps orphans, which arrive if pawl is PID 1 or the supervisor has died. */
+/* Reaps all children that have exited, and notes whether the supervisor is among them. Other
+ * children include orphans, which this process adopts if it is PID 1 or if the supervisor has
+ * died. */
 static void reap_children(struct frontend *f)
 {
     pid_t pid;
@@ -85,8 +95,9 @@ static void reap_children(struct frontend *f)
             f->supervisor = 0;
 }
 
-/* True if the terminal sent the signal to the whole foreground process group. A hangup goes only to
- * the session leader. */
+/* Returns true if the terminal sent the signal to the whole foreground process group, so that a job
+ * in that group has already received it. The SIGHUP and SIGCONT of a hangup go only to the session
+ * leader. */
 static bool was_sent_to_group(const struct signalfd_siginfo *si)
 {
     uint32_t sig = si->ssi_signo;
@@ -99,8 +110,9 @@ static bool was_sent_to_group(const struct signalfd_siginfo *si)
            sig == SIGWINCH;
 }
 
-/* If the supervisor hangs, its socket fills up. A blocking send would then make the frontend miss
- * the deadline for killing the job, so signals stay pending while the socket is full. */
+/* Returns true if a message can be sent to the supervisor without blocking. If the supervisor
+ * hangs, its socket fills up, and a blocking send would make the frontend miss the deadline for
+ * killing the job. So signals stay pending while the socket is full. */
 static bool can_send(const struct frontend *f)
 {
     struct pollfd p = { f->socket, POLLOUT, 0 };
@@ -137,7 +149,9 @@ static void raise_default(int sig)
     (void)sigaction(sig, &previous, NULL);
 }
 
-/* Without a job-control shell (ssh -t), nothing could resume the job, so undo Ctrl-Z. */
+/* Stops the frontend with @sig, so that the shell sees pawl run as stopped. Without a job-control
+ * shell, as under ssh -t, nothing could resume it after Ctrl-Z. In that case, the process group is
+ * continued instead. */
 static void suspend(int sig)
 {
     if (sig != SIGTSTP || tree_find_shell() != 0)
@@ -151,10 +165,12 @@ static void read_messages(struct frontend *f)
     struct run_message m;
     ssize_t n;
 
-    /* RUN_DEADLINE only wakes the main loop, which resets the timer. */
+    /* RUN_DEADLINE needs no handling here. It only wakes the main loop, which then reads the new
+     * deadline for killing the job. */
     while ((n = recv(f->socket, &m, sizeof m, MSG_DONTWAIT)) == (ssize_t)sizeof m) {
         if (m.type == RUN_STARTED) {
-            /* First forward signals that arrived before the job joined the group. */
+            /* Forward the pending signals first. They arrived before the job joined this process
+             * group, so the job has not received them from the terminal. */
             read_signals(f);
             f->job_in_group = true;
         } else if (m.type == RUN_STOPPED) {
@@ -163,7 +179,7 @@ static void read_messages(struct frontend *f)
         }
     }
     if (n == 0)
-        f->socket = -1; /* poll() ignores negative descriptors */
+        f->socket = -1; /* the supervisor has closed its end; poll() ignores a negative fd */
 }
 
 static void kill_job(pid_t root, unsigned long long since)
@@ -189,10 +205,12 @@ static void check_deadline(struct frontend *f)
     atomic_store(&f->run->shared->kill_by_ns, 0);
     atomic_store(&f->run->shared->exit_code, exit_code_mapped(code));
     atomic_store(&f->run->shared->exit_signal, SIGKILL);
-    (void)kill(f->supervisor, SIGKILL); /* not reaped yet, so the PID cannot have been reused */
+    /* The supervisor has not been reaped yet, so its PID cannot belong to another process. */
+    (void)kill(f->supervisor, SIGKILL);
 }
 
-/* The job's processes have been reparented to the frontend. */
+/* Kills the job after the supervisor has died, because nobody renews the lock any more. The job's
+ * processes have been reparented to the frontend. Returns the exit code. */
 static int on_supervisor_killed(struct frontend *f)
 {
     print_error(_("the supervisor process was killed; stopping the job"));
@@ -202,8 +220,10 @@ static int on_supervisor_killed(struct frontend *f)
     return exit_code_mapped(EXIT_LOST);
 }
 
-/* After "exec pawl", the shell's children belong to this process but not to the job. Start times
- * distinguish them, so wait for the next clock tick if there are any. */
+/* Returns a start time, in clock ticks, that separates the job's processes from older children of
+ * this process, or 0 if there are no children. After "exec pawl", the shell's background jobs are
+ * such children, and must not be killed with the job. Waits for the next tick, so that the start
+ * times differ. */
 static unsigned long long job_start_ticks(void)
 {
     unsigned long long now = process_ticks();
@@ -236,7 +256,8 @@ static void poll_once(struct frontend *f)
     check_deadline(f);
 }
 
-/* Returns false with errno set on failure. */
+/* Creates the shared memory and the socket pair, and forks the supervisor. Returns false with errno
+ * set on failure. */
 static bool fork_supervisor(struct frontend *f)
 {
     int sockets[2];
@@ -280,11 +301,13 @@ int frontend_run(struct run *run)
     if (code < 0)
         code = on_supervisor_killed(&f);
     exit_signal = atomic_load(&run->shared->exit_signal);
-    /* The shell restores the terminal only after a command that was killed by a signal. */
+    /* If a signal has killed the job, restore the terminal's settings. A shell does that after a
+     * command that a signal has killed, but it sees pawl exit normally. */
     if (exit_signal != 0)
         restore_terminal(&f);
     message_flush_deferred();
-    /* A shell aborts a script on Ctrl-C only if the command was killed by SIGINT. */
+    /* If Ctrl-C has ended the job, die from SIGINT too. A shell aborts its script only if the
+     * command was killed by that signal, and not if it exits with 130. */
     if (code == 128 + SIGINT && exit_signal == SIGINT && run->has_terminal)
         raise_default(SIGINT);
     return code;

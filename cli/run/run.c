@@ -20,7 +20,8 @@
 #include "sys/process.h"
 #include "sys/signals.h"
 
-/* Parses "busy=75,lost=3". A bare code applies to "busy", like flock -E. */
+/* Parses the value of --exit, such as "busy=75,lost=3". A number without a reason applies to
+ * "busy", as with flock -E. */
 static void apply_exit(const char *text)
 {
     char *rest = format_text("%s", text), *end;
@@ -50,8 +51,9 @@ static enum leftover parse_leftover(const char *text)
     exit_usage(_("--leftover must be 'stop', 'wait' or 'leave', not '%s'"), text);
 }
 
-/* Options may appear before and after the lock name. "--" is required: without it, a forgotten name
- * would make the command the name, and its first argument the command. */
+/* Parses the command line of pawl run. Options may appear before and after the lock name. The "--"
+ * before the command is required. Without it, a user who forgot the name would lock the command's
+ * name and execute its first argument. */
 static void parse_arguments(struct run *run, int argc, char **argv)
 {
     static const char letters[] = "nsw:E:";
@@ -100,8 +102,9 @@ static void set_default_label(struct run *run)
         run->lock.label = name;
 }
 
-/* Returns false if the parent has already exited. PR_SET_PDEATHSIG is only a fallback, because it
- * fires when the parent thread exits, not the parent process. */
+/* Arranges for --with-parent that pawl notices the exit of @parent. Returns false if it has already
+ * exited. A pidfd is preferred to PR_SET_PDEATHSIG, which also fires if only the thread that
+ * started pawl exits. */
 static bool watch_parent(struct run *run, pid_t parent)
 {
     run->parent_fd = pidfd_open(parent, 0);
@@ -119,11 +122,13 @@ int command_run(int argc, char **argv)
     parse_arguments(&run, argc, argv);
     if (run.no_renew)
         run.lock.options.flags |= PAWL_NO_RENEW;
-    /* A job with a minimum hold does not wait for another host, but must outlast an outage. */
+    /* --min-hold implies --on-busy fail. The job then does not wait for a holder on another host,
+     * but it does retry during an outage of the store, so that it is not skipped on all hosts. */
     if (run.lock.options.wait_ms == NOT_GIVEN && run.lock.options.min_hold_ms > 0 &&
         run.on_busy == NULL)
         run.on_busy = "fail";
-    /* --on-busy would have no effect with an unlimited wait. */
+    /* With --on-busy, do not wait by default. An unlimited wait would never report the lock as
+     * busy. */
     if (run.lock.options.wait_ms == NOT_GIVEN && run.on_busy != NULL)
         run.lock.options.wait_ms = 0;
     lock_args_finish(&run.lock);

@@ -30,7 +30,7 @@
 
 enum supervisor_state {
     SUPERVISOR_ACQUIRING,
-    SUPERVISOR_PAUSED, /* suspended while waiting, and not in the wait queue */
+    SUPERVISOR_PAUSED, /* pawl was suspended while it waited, and has left the wait queue */
     SUPERVISOR_RUNNING,
     SUPERVISOR_STOPPING,  /* SIGTERM was sent, and SIGKILL follows */
     SUPERVISOR_LINGERING, /* the job has exited, but some descendants have not */
@@ -38,10 +38,11 @@ enum supervisor_state {
     SUPERVISOR_DONE
 };
 
-/* Times are on CLOCK_BOOTTIME, which includes system suspend. */
+/* The state of the process that holds the lock for the job. Its times are on CLOCK_BOOTTIME, which
+ * keeps running during a system suspend. */
 struct supervisor {
     const struct run *run;
-    int socket; /* -1 after the frontend has died */
+    int socket; /* connected to the frontend; -1 after the frontend has died */
     int shell;  /* pidfd of the job-control shell, or -1 */
     int timer;
     pid_t frontend_group;
@@ -51,25 +52,29 @@ struct supervisor {
     struct lock_request request;
     struct pawl_lock *lock;
     int64_t valid_until_ns; /* the lock is known to be held until this time */
-    int64_t lease_ns;       /* longest remaining validity seen: the effective lease */
+    /* The effective length of the lease, which can be less than --lease: the longest remaining time
+     * that the lock has had so far. */
+    int64_t lease_ns;
     bool renewal_overdue;
-    const char *renewal_error; /* NULL if the cause is unknown */
+    const char *renewal_error; /* why the renewal is overdue, or NULL if that is unknown */
     bool release_confirmed;
 
     pid_t job;       /* 0 before the job starts and after it is reaped */
-    int64_t term_ns; /* when leftover processes receive SIGTERM, or 0 */
-    int64_t kill_ns; /* when SIGKILL is due, or 0 */
+    int64_t term_ns; /* when the processes that have outlived the job receive SIGTERM, or 0 */
+    int64_t kill_ns; /* when the job's processes receive SIGKILL, or 0 if that is not planned */
     bool kill_warning_printed;
-    int exit_signal; /* signal that ended the job or the wait, or 0 */
+    int exit_signal; /* the signal that ended the job or the wait for the lock, or 0 */
     int job_code;
-    int code; /* pawl's own exit code, before --exit; overrides job_code unless it is -1 */
+    /* pawl's own exit code, such as EXIT_LOST, before --exit is applied. If it is -1, pawl exits
+     * with the job's code. */
+    int code;
 };
 
 static void notify_frontend(const struct supervisor *s, enum run_message_type type, int value)
 {
     struct run_message m = { (uint8_t)type, (uint8_t)value, 0 };
 
-    /* Job control applies only with a terminal. */
+    /* These messages only serve shell job control, so they are not sent without a terminal. */
     if (s->run->has_terminal && s->socket >= 0)
         (void)send(s->socket, &m, sizeof m, MSG_NOSIGNAL);
 }
@@ -77,10 +82,12 @@ static void notify_frontend(const struct supervisor *s, enum run_message_type ty
 static void on_released(void *arg, int result)
 {
     struct supervisor *s = arg;
-    /* A revoked lock is released in the background, and closing the client waits for that. */
+    /* PAWL_ELOST_REVOKED does not confirm the release: the library releases a revoked lock in the
+     * background. The supervisor must then close the client, which waits for that release. */
     s->release_confirmed = !is_failure(result) && result != PAWL_ELOST_REVOKED;
     if (pawl_is_lost(result) && s->code < 0) {
-        /* Another holder may have overlapped with the job. */
+        /* Fail even if the job succeeded: the lock was lost, so another holder may have run at the
+         * same time. */
         s->code = print_failure(_("the lock was lost before the job exited"), result);
     } else if (is_failure(result)) {
         (void)print_failure(_("the job exited, but the release was not confirmed"), result);
@@ -99,7 +106,8 @@ static void release_lock(struct supervisor *s)
         s->state = SUPERVISOR_DONE;
 }
 
-/* The library also caps the grace period at a third of the lease. */
+/* Returns the time that the job gets to stop after SIGTERM: --grace, but at most a third of the
+ * lease. The library applies the same limit. */
 static int64_t grace_ns(const struct supervisor *s, int64_t lease_ns)
 {
     int64_t grace = s->run->lock.options.grace_ms * NS_PER_MS;
@@ -118,7 +126,8 @@ static int64_t shutdown_time_ns(const struct supervisor *s, int64_t lease_ns)
     return grace_ns(s, lease_ns) + kill_margin_ns(lease_ns);
 }
 
-/* True while the job or its daemons may run: no SIGKILL is scheduled. */
+/* Returns true while the job, or processes that it has left behind, may keep running with no
+ * SIGKILL scheduled. The lease must then be watched. */
 static bool needs_lease(const struct supervisor *s)
 {
     return s->state == SUPERVISOR_RUNNING || (s->state == SUPERVISOR_LINGERING && s->kill_ns == 0);
@@ -130,8 +139,9 @@ static bool has_processes(const struct supervisor *s)
            s->state == SUPERVISOR_LINGERING;
 }
 
-/* Publishes the time at which the frontend kills the job if this process hangs. The frontend is
- * woken only if that time moves earlier by more than rounding jitter. */
+/* Stores in shared memory when the frontend must kill the job if this process hangs. The frontend
+ * is woken only if the deadline is new or has moved clearly earlier. It notices a later deadline by
+ * itself, when its timer fires. */
 static void publish_deadline(struct supervisor *s, int64_t kill_by_ns)
 {
     struct run_message m = { RUN_DEADLINE, 0, 0 };
@@ -142,7 +152,8 @@ static void publish_deadline(struct supervisor *s, int64_t kill_by_ns)
         (void)send(s->socket, &m, sizeof m, MSG_NOSIGNAL | MSG_DONTWAIT);
 }
 
-/* SIGKILL is due after the grace period, or earlier if the lease requires it. */
+/* Returns when to send SIGKILL: after the grace period, or earlier if the job would otherwise
+ * outlive the lease. */
 static int64_t kill_time_ns(const struct supervisor *s, int64_t grace_ns, int64_t now_ns)
 {
     int64_t latest = s->valid_until_ns - kill_margin_ns(s->lease_ns);
@@ -152,7 +163,8 @@ static int64_t kill_time_ns(const struct supervisor *s, int64_t grace_ns, int64_
     return at_ns > now_ns ? at_ns : now_ns;
 }
 
-/* Returns as tree_signal(). Without /proc, only the direct child can be signaled. */
+/* Sends @sig to all processes of the job, and returns their number. If /proc cannot be read,
+ * signals only the job's main process and returns -1. */
 static int signal_job(const struct supervisor *s, int sig)
 {
     int n = tree_signal(getpid(), 0, sig);
@@ -169,8 +181,8 @@ static void stop_job(struct supervisor *s, int code, const char *reason)
 
     if (s->state == SUPERVISOR_STOPPING)
         return;
-    /* At the maximum hold, the library releases the lock when the grace period ends. The job must
-     * be dead by then, so its own grace period is shorter. */
+    /* Give the job less than the full grace period. After the maximum hold time, the library
+     * releases the lock when that period ends, and SIGKILL must have taken effect by then. */
     grace =
         grace > 2 * kill_margin_ns(s->lease_ns) ? grace - kill_margin_ns(s->lease_ns) : grace / 2;
     s->state = SUPERVISOR_STOPPING;
@@ -215,7 +227,8 @@ static void stop_after_loss(struct supervisor *s, int result)
 static int expiry_reason(const struct supervisor *s, int64_t shutdown_ns)
 {
     int64_t left_ms = pawl_lock_max_hold_remaining_ms(s->lock);
-    /* Latency varies, so the final lease may end slightly before the maximum hold. */
+    /* The last lease can end slightly before the maximum hold time, because network latency varies.
+     * Allow for that, so that the end is not blamed on an unreachable store. */
     int64_t early = s->run->no_renew ? 0 : kill_margin_ns(s->lease_ns);
 
     if (left_ms != PAWL_UNLIMITED && left_ms * NS_PER_MS <= shutdown_ns + early)
@@ -237,7 +250,8 @@ static int64_t check_lease(struct supervisor *s, int64_t now_ns)
         stop_after_loss(s, lost ? result : expiry_reason(s, shutdown_ns));
         return s->kill_ns;
     }
-    /* Query the store once, so that a loss message can name the cause. */
+    /* When a renewal becomes overdue, query the store once. If the lock is then lost, the message
+     * can quote that query's error as the cause. */
     if (now_ns >= overdue_ns && !s->renewal_overdue) {
         s->renewal_error = NULL;
         (void)pawl_inspect_async(s->request.client, s->run->lock.name, on_renewal_diagnosed, s);
@@ -256,7 +270,8 @@ static void stop_leftovers(struct supervisor *s)
 
     s->term_ns = 0;
     s->kill_ns = kill_time_ns(s, s->run->lock.options.grace_ms * NS_PER_MS, boot_ns());
-    /* Ignores --quiet: the exit code does not show that a part of the job was stopped. */
+    /* Print this even with --quiet, because the exit code does not show that a part of the job was
+     * stopped. */
     if (n > 0)
         print_error(
             _("the job left %d processes behind; stopping them (--leftover wait holds the lock "
@@ -311,14 +326,17 @@ static void handle_leftovers(struct supervisor *s)
         return;
     }
     s->kill_ns = kill_time_ns(s, s->run->lock.options.grace_ms * NS_PER_MS, now_ns);
-    /* Bash does not wait for filters such as >(gzip >FILE). Give them time to finish writing. */
+    /* Wait up to 1 s before sending SIGTERM to the processes that the job has left behind. Bash
+     * exits without waiting for filters such as >(gzip >FILE), which need time to finish
+     * writing. */
     left = (s->kill_ns - now_ns) / 2;
     s->term_ns = now_ns + (left < LEFTOVER_DRAIN_NS ? left : LEFTOVER_DRAIN_NS);
     if (s->exit_signal != 0)
         stop_leftovers(s);
 }
 
-/* Time until the job receives SIGTERM, for PAWL_DEADLINE. */
+/* Returns how long the job may run before it receives SIGTERM, or PAWL_UNLIMITED. PAWL_DEADLINE is
+ * computed from this. */
 static int64_t time_left_ms(const struct supervisor *s)
 {
     int64_t left = pawl_lock_max_hold_remaining_ms(s->lock);
@@ -330,7 +348,9 @@ static int64_t time_left_ms(const struct supervisor *s)
 
 static void start_job(struct supervisor *s)
 {
-    int64_t now_ns = boot_ns(); /* read first, so that a delay can only shorten the deadline */
+    /* Read the clock before the remaining lease. A pause between the two reads then makes the
+     * deadline earlier, and never later than the lease. */
+    int64_t now_ns = boot_ns();
     int64_t left_ns = pawl_lock_remaining_ms(s->lock) * NS_PER_MS;
     int64_t kill_by_ns = now_ns + left_ns - kill_margin_ns(left_ns) / 2;
     pid_t group = !s->run->has_terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
@@ -342,9 +362,10 @@ static void start_job(struct supervisor *s)
         s->valid_until_ns = now_ns + left_ns;
         publish_deadline(s, kill_by_ns);
     }
-    /* With a terminal, the job joins the frontend's process group so that job control works.
-     * Without one, it gets a new group so that a signal to pawl's group reaches it only once. See
-     * supervisor_init() for -1. */
+    /* With a terminal, the job joins the frontend's process group, so that job control works. If
+     * that group has no ID in this PID namespace, the supervisor has stayed in it and the job
+     * inherits it (-1). Without a terminal, the job gets a new group (0). It would otherwise
+     * receive a signal to pawl's group twice: directly, and forwarded. */
     job = job_start(s->run, s->lock, time_left_ms(s), group, kill_by_ns);
     if (job < 0) {
         s->code = EXIT_REFUSED;
@@ -364,7 +385,8 @@ static int report_acquire_failure(const struct supervisor *s, int result)
 
     if (result != PAWL_EBUSY)
         return print_failure(name, result);
-    /* Nobody is running the job in this host's place, so neither skip it nor stay quiet. */
+    /* The lock is busy, but no other host is known to be running the job. Report an error even with
+     * --on-busy skip or --quiet, or the job could silently run nowhere. */
     if (s->request.is_stuck) {
         print_error("%s: %s", name, reason);
         return EXIT_REFUSED;
@@ -390,16 +412,18 @@ static void start_waiting(struct supervisor *s)
 static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
     struct supervisor *s = arg;
-    /* A grant can expire unused while this process is suspended. */
+    /* PAWL_EINDETERMINATE before the wait timeout can mean that the lock was granted, but expired
+     * while this process was suspended. In that case, wait for the lock again. */
     bool missed = result == PAWL_EINDETERMINATE && lock_request_remaining_ms(&s->request) != 0;
 
-    if (s->code >= 0) { /* see abort_wait() */
+    if (s->code >= 0) {
+        /* abort_wait() has ended the wait, so release a lock that was granted anyway. */
         s->lock = lock;
         release_lock(s);
         return;
     }
-    /* A frontend that got SIGSTOP could not tell this process, and cannot kill the job if this
-     * process hangs. So check its state before using a grant. */
+    /* Do not start the job while the frontend is stopped, because it could not kill the job if this
+     * process hung. The frontend cannot report a SIGSTOP itself, so read its state from /proc. */
     if ((lock != NULL || missed) && tree_is_stopped(s->run->frontend))
         s->paused = true;
     if (result == PAWL_ECANCELED || missed || (lock != NULL && s->paused)) {
@@ -430,7 +454,8 @@ static void resume_waiting(struct supervisor *s)
         start_waiting(s);
 }
 
-/* With --with-parent, the parent's exit arrives as SIGTERM, which must not be ignored. */
+/* Returns true if @sig was already ignored when pawl started, as under nohup. With --with-parent,
+ * SIGTERM is never ignored, because it is how the parent's exit is reported. */
 static bool is_ignored(const struct supervisor *s, int sig)
 {
     return signal_was_ignored(sig) && !(s->run->with_parent && sig == SIGTERM);
@@ -443,7 +468,8 @@ static void handle_signal_while_waiting(struct supervisor *s, int sig)
     if (is_ignored(s, sig))
         return;
     if (sig == SIGTSTP) {
-        /* Leave the wait queue: a suspended waiter must not block others. */
+        /* On Ctrl-Z, leave the lock's wait queue. A suspended waiter that got the lock would block
+         * everyone else. */
         s->paused = true;
         notify_frontend(s, RUN_STOPPED, sig);
         lock_request_cancel(&s->request);
@@ -488,8 +514,9 @@ static void reap_children(struct supervisor *s)
         handle_leftovers(s);
 }
 
-/* Forwards a signal unless the job already received it from the terminal. A job that leads its own
- * group, like timeout(1), receives terminal signals and SIGCONT as a group. */
+/* Forwards a signal to the job, unless the job has already received it from the terminal. If the
+ * job has made its own process group, as timeout(1) does, terminal signals and SIGCONT go to that
+ * whole group. */
 static void forward_signal(const struct supervisor *s, int sig, bool sent_to_group)
 {
     pid_t job = s->job;
@@ -497,7 +524,7 @@ static void forward_signal(const struct supervisor *s, int sig, bool sent_to_gro
 
     if (!sent_to_group || group != s->frontend_group)
         (void)kill(group == job && (sent_to_group || sig == SIGCONT) ? -job : job, sig);
-    /* A stopped job cannot handle SIGTERM. */
+    /* Continue a stopped job, which could not handle the SIGTERM otherwise. */
     if (sig == SIGTERM && tree_is_stopped(job))
         (void)kill(job, SIGCONT);
 }
@@ -510,7 +537,8 @@ static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
         if (s->job > 0)
             forward_signal(s, sig, sent_to_group);
     } else if (needs_lease(s)) {
-        /* With --leftover wait, only SIGINT, SIGQUIT and SIGTERM end the daemon, so it survives a
+        /* The job has exited, and --leftover wait holds the lock for its background processes. Only
+         * SIGINT, SIGQUIT and SIGTERM stop those. SIGHUP does not, so that a daemon survives a
          * logout. */
         if (sig == SIGTSTP && !is_ignored(s, sig))
             notify_frontend(s, RUN_STOPPED, sig);
@@ -528,7 +556,8 @@ static void read_signals(struct supervisor *s)
     struct signalfd_siginfo si;
 
     while (signals_read(s->run->signal_fd, &si)) {
-        /* In a shared process group, the frontend also receives the signal and forwards it. */
+        /* If the supervisor is in the frontend's process group, both receive the terminal's
+         * signals. Ignore this copy, because the frontend forwards its own. */
         bool duplicate = si.ssi_code == SI_KERNEL && getpgrp() == s->frontend_group;
 
         if (si.ssi_signo == SIGCHLD)
@@ -549,8 +578,9 @@ static void on_frontend_exit(struct supervisor *s)
     }
 }
 
-/* A stopped job whose shell has exited would keep the lock. The kernel sends SIGHUP to orphaned
- * process groups, but the supervisor keeps this group from being orphaned. */
+/* If the shell exits while pawl is stopped, sends SIGHUP and SIGCONT to the job's process group.
+ * Nobody could resume the job, and it would keep the lock. The kernel normally sends these signals
+ * to an orphaned group, but this group is not orphaned while the supervisor lives. */
 static void on_shell_exit(struct supervisor *s)
 {
     close(s->shell);
@@ -583,7 +613,8 @@ static void poll_once(struct supervisor *s)
         { s->socket, POLLIN, 0 },
         { s->timer, POLLIN, 0 },
         { pawl_client_fd(s->request.client), POLLIN, 0 },
-        /* This descriptor stays readable after a loss, so skip it during shutdown. */
+        /* The lock's descriptor stays readable once the lock is lost. Polling it while the job is
+         * being stopped would cause a busy loop. */
         { needs_lease(s) ? pawl_lock_fd(s->lock) : -1, POLLIN, 0 },
     };
 
@@ -604,15 +635,16 @@ static void poll_once(struct supervisor *s)
 
 static int supervisor_init(struct supervisor *s)
 {
-    /* The frontend has already died. */
+    /* Give up if the frontend has already died. */
     if (getppid() != s->run->frontend)
         return EXIT_LOST;
     s->frontend_group = getpgrp();
     if (s->run->has_terminal && s->frontend_group > 1)
         s->shell = pidfd_open(tree_find_shell(), 0);
-    /* Leave the frontend's process group to survive a SIGKILL sent to it. A group from another PID
-     * namespace has ID 0 and cannot be rejoined: stay in it so that the job can use the terminal.
-     */
+    /* Leave the frontend's process group, so that the supervisor survives a SIGKILL sent to that
+     * group and can still stop the job. The exception is a terminal's group from another PID
+     * namespace. Its ID is 0 here, so the job could not join it later, and must inherit it to use
+     * the terminal. */
     if (!s->run->has_terminal || s->frontend_group > 0)
         (void)setpgid(0, 0);
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
@@ -643,7 +675,8 @@ int supervisor_run(const struct run *run, int socket)
     atomic_store(&run->shared->kill_by_ns, 0);
     atomic_store(&run->shared->exit_signal, s.exit_signal);
     atomic_store(&run->shared->exit_code, code);
-    /* After a confirmed release, process exit does the remaining cleanup. */
+    /* If the release is not confirmed, close the client, which waits for pending releases.
+     * Otherwise skip the cleanup, because the process is about to exit. */
     if (!s.release_confirmed) {
         pawl_lock_free(s.lock);
         lock_request_close(&s.request);

@@ -7,7 +7,7 @@
 #include <sys/timerfd.h>
 #include <time.h>
 
-#define NS_PER_MS INT64_C(1000000) /* nanoseconds per millisecond */
+#define NS_PER_MS INT64_C(1000000)
 
 static inline int64_t boot_ns(void)
 {

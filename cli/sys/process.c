@@ -22,11 +22,12 @@
 static int *inherited_fds;
 static size_t n_inherited_fds;
 
-/* See proc(5). Field 2, the command name, may contain any character, so count from the last ')'. */
+/* Parses /proc/PID/stat; see proc(5). Field 2 is the command name in parentheses and may contain
+ * any character, so the other fields are counted from the last ')'. */
 int process_read(pid_t pid, struct process *ret_process)
 {
     char path[64], text[1024];
-    const char *fields[23] = { NULL }; /* by their numbers in proc(5) */
+    const char *fields[23] = { NULL }; /* indexed by the field numbers in proc(5) */
     char *rest;
     ssize_t n;
     int fd;
@@ -47,7 +48,8 @@ int process_read(pid_t pid, struct process *ret_process)
                                      .parent = (pid_t)strtol(fields[4], NULL, 10),
                                      .start = strtoull(fields[22], NULL, 10),
                                      .state = fields[3][0] };
-    /* The main thread has exited, but other threads are still running. */
+    /* A process shows as a zombie once its main thread has exited. If it has other threads (field
+     * 20), it is still running. */
     if (ret_process->state == 'Z' && strtol(fields[20], NULL, 10) > 1)
         ret_process->state = 'S';
     return 0;
@@ -58,7 +60,8 @@ unsigned long long process_ticks(void)
     return (unsigned long long)(boot_ns() / (1000000000 / sysconf(_SC_CLK_TCK)));
 }
 
-/* If /proc belongs to another PID namespace, its PIDs name unrelated processes. */
+/* Returns true if /proc shows our own PID namespace. If it shows another one, signaling the PIDs
+ * found there would hit unrelated processes. */
 static bool proc_matches_namespace(void)
 {
     char self[32];
@@ -68,13 +71,15 @@ static bool proc_matches_namespace(void)
     return strtol(self, NULL, 10) == getpid();
 }
 
-/* A job can temporarily exhaust descriptors or memory. */
+/* Returns true if @error is a lack of descriptors or memory. A job can cause that temporarily, so a
+ * retry may succeed. */
 static bool is_resource_error(int error)
 {
     return error == EMFILE || error == ENFILE || error == ENOMEM;
 }
 
-/* Sleeps briefly and returns true if the caller should retry. */
+/* If @error is a lack of descriptors or memory, sleeps for 1 ms and returns true, so that the
+ * caller retries. Gives up after 20 retries. */
 static bool wait_for_retry(int error, int *tries)
 {
     if (!is_resource_error(error) || ++*tries > 20)
@@ -83,7 +88,8 @@ static bool wait_for_retry(int error, int *tries)
     return true;
 }
 
-/* Returns 0 or an errno value. A partial list is an error: a missed process would survive. */
+/* Reads all processes from /proc into *@all. Returns 0 or an errno value. An incomplete list is an
+ * error, because a process that is missed would not be killed. */
 static int read_all_processes(struct process **all, size_t *ret_n)
 {
     DIR *proc = proc_matches_namespace() ? opendir("/proc") : NULL;
@@ -112,8 +118,8 @@ static int read_all_processes(struct process **all, size_t *ret_n)
     return error;
 }
 
-/* Returns the descendants of @root, parents first, or NULL with errno set. For @since, see
- * tree_signal(). The caller frees the array. */
+/* Returns the descendants of @root, parents first, or NULL with errno set. Subtrees that started
+ * before the clock tick @since are left out. The caller frees the array. */
 static struct process *list_descendants(pid_t root, unsigned long long since, size_t *ret_n)
 {
     struct process *all = NULL;
@@ -151,14 +157,16 @@ static bool is_stopped_or_traced(const struct process *p)
     return p->state == 'T' || p->state == 't';
 }
 
-/* Falls back to kill() where pidfds are unavailable (Linux before 5.3, old seccomp filters). */
+/* Sends @sig through the pidfd @fd. Falls back to kill() where pidfds are unavailable: before Linux
+ * 5.3, and under old seccomp filters. */
 static void send_signal(int fd, pid_t pid, int sig)
 {
     if (pidfd_send_signal(fd, sig, NULL, 0) < 0 && errno != ESRCH)
         (void)kill(pid, sig);
 }
 
-/* Compares the start time after opening the pidfd, in case the PID has been reused. */
+/* Sends @sig to @p, unless its PID has passed to another process since it was listed. To rule that
+ * out, the start time is compared again after the pidfd has been opened. */
 static void signal_process(const struct process *p, int sig)
 {
     struct process now;
@@ -172,7 +180,7 @@ static void signal_process(const struct process *p, int sig)
     } while (rc < 0 && wait_for_retry(errno, &tries));
     if (rc == 0 && now.start == p->start) {
         send_signal(fd, p->pid, sig);
-        /* A stopped process cannot handle the signal. */
+        /* Continue a stopped process, which could not handle the signal otherwise. */
         if (sig != SIGKILL && is_stopped_or_traced(&now))
             send_signal(fd, p->pid, SIGCONT);
     }
@@ -180,7 +188,8 @@ static void signal_process(const struct process *p, int sig)
         close(fd);
 }
 
-/* Includes zombies, whose PIDs cannot be reused yet. */
+/* Returns true if @pid is a child of this process. That includes a child that has exited but has
+ * not been reaped, since its PID cannot be reused yet. */
 static bool is_own_child(pid_t pid)
 {
     siginfo_t info;
@@ -224,7 +233,8 @@ int tree_signal(pid_t root, unsigned long long since, int sig)
     struct process *all;
     int count = 0;
 
-    /* A wrong root, such as 0 or 1, could signal every process on the machine. */
+    /* Accept only this process or its child as @root. A wrong value, such as 0 or 1, could signal
+     * every process on the machine. */
     if (root != getpid() && !is_own_child(root))
         return 0;
     all = list_descendants(root, since, &n);
@@ -242,7 +252,8 @@ int tree_signal(pid_t root, unsigned long long since, int sig)
 
 bool tree_kill(pid_t root, unsigned long long since)
 {
-    /* Processes can fork during a scan, so repeat it. */
+    /* A process can fork after it was listed and before it is killed, so repeat until a scan finds
+     * none. */
     for (int round = 0; round < 200; round++) {
         int n = tree_signal(root, since, SIGKILL);
 

@@ -8,20 +8,23 @@
 struct process {
     pid_t pid;
     pid_t parent;
-    unsigned long long start; /* clock ticks since boot; detects PID reuse */
+    unsigned long long start; /* start time in clock ticks since boot; reveals a reused PID */
     char state;               /* as in proc(5): 'T' stopped, 't' traced, 'Z' zombie */
 };
 
-/* Returns 0, or -1 if the process does not exist or is hidden. */
+/* Reads the state of process @pid from /proc. Returns 0, or -1 if the process does not exist or is
+ * hidden. */
 int process_read(pid_t pid, struct process *ret_process);
-/* Returns the current time in the unit of process.start. */
+/* Returns the current time in clock ticks since boot, for comparison with the start time of a
+ * process. */
 unsigned long long process_ticks(void);
 
 /* Sends @sig to every descendant of @root, which must be the caller or its unreaped child. Skips
  * subtrees that started before @since (see process_ticks()). Returns the number of live
  * descendants, or -1 with errno if /proc cannot be read. */
 int tree_signal(pid_t root, unsigned long long since, int sig);
-/* Repeats SIGKILL until only zombies remain. Returns false after trying for about 2 seconds. */
+/* Sends SIGKILL to the descendants of @root, like tree_signal(), until only zombies remain. Returns
+ * false if some survive for about 2 seconds, or if /proc cannot be read. */
 bool tree_kill(pid_t root, unsigned long long since);
 /* Returns the job-control shell that can resume the caller's process group, or 0. */
 pid_t tree_find_shell(void);
@@ -29,9 +32,10 @@ bool tree_is_stopped(pid_t pid);
 /* Returns a stopped process among @root and its descendants, or 0. */
 pid_t tree_find_stopped(pid_t root);
 
-/* Records the inherited descriptors above stderr. Keeping them open would delay EOF on pipes. */
+/* Records which descriptors above stderr this process has inherited, for inherited_fds_close(). */
 void inherited_fds_init(void);
-/* Closes them, and redirects stdin and stdout to /dev/null. */
+/* Closes the descriptors that inherited_fds_init() has recorded, and redirects stdin and stdout to
+ * /dev/null. If pawl kept a pipe open, its reader would see no EOF until pawl exits. */
 void inherited_fds_close(void);
 
 #endif

@@ -12,7 +12,8 @@ static struct sigaction original_actions[NSIG];
 
 int signals_init(void)
 {
-    /* SIGABRT is not listed: service managers send it to get a core dump of the job. */
+    /* The signals that stay unblocked. SIGABRT is not among them, so that it is forwarded: service
+     * managers send it to get a core dump of the job. */
     static const int faults[] = { SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGSYS };
     sigset_t all;
 
@@ -22,7 +23,8 @@ int signals_init(void)
     for (size_t i = 0; i < sizeof faults / sizeof faults[0]; i++)
         sigdelset(&all, faults[i]);
     (void)sigprocmask(SIG_BLOCK, &all, &original_mask);
-    /* If SIGCHLD stayed ignored, the kernel would discard the job's exit status. */
+    /* pawl may have been started with SIGCHLD ignored. Reset that, or the kernel would discard the
+     * job's exit status. */
     (void)sigaction(SIGCHLD, &(struct sigaction){ .sa_handler = SIG_DFL }, NULL);
     return signalfd(-1, &all, SFD_CLOEXEC | SFD_NONBLOCK);
 }

@@ -6,11 +6,14 @@
 #include <stdbool.h>
 #include <sys/signalfd.h>
 
-/* Blocks all signals except faults. Returns the signalfd, or -1 with errno set. */
+/* Blocks all signals except faults such as SIGSEGV, and returns a signalfd that receives them, or
+ * -1 with errno set. */
 int signals_init(void);
-/* Reads one pending signal. Skips a SIGPIPE or SIGXFSZ caused by this process's own write. */
+/* Reads one pending signal, or returns false if there is none. Skips a SIGPIPE or SIGXFSZ that this
+ * process's own write has caused. */
 bool signals_read(int fd, struct signalfd_siginfo *ret_info);
-/* Restores the state before signals_init(), which the job inherits. Async-signal-safe. */
+/* Restores the signal mask and the SIGCHLD action from before signals_init(), so that the job
+ * inherits the original ones. Async-signal-safe. */
 void signals_restore(void);
 /* True if @sig was ignored at startup, for example by nohup. */
 bool signal_was_ignored(int sig);

@@ -1,4 +1,5 @@
-// Names and labels are untrusted. They reach the page only as text nodes, never as HTML.
+// The dashboard page: polls the JSON API and shows the locks and the store's health.
+// Lock names and labels are untrusted. They reach the page only as text nodes, never as HTML.
 import { chinese, t } from "./i18n.js";
 
 const PAGE_SIZE = 25, POLL_MS = 1000, TIMEOUT_MS = 60000, TOP_FINDINGS = 4;
@@ -15,7 +16,10 @@ function el(selector, ...children) {
   return node;
 }
 
-/** Replaces only the nodes that differ, so that focus and selected text survive a refresh. */
+/**
+ * Updates the content of `parent` to match `children`. Only the nodes that differ are replaced, so
+ * that focus and selected text survive a refresh.
+ */
 function patch(parent, ...children) {
   children.forEach((child, i) => {
     const old = parent.childNodes[i];
@@ -144,13 +148,16 @@ function showProblem({ status, message, detail = "" }) {
     el("p", t("Locks may still be held. Retrying automatically.")));
 }
 
-/** Leaves the page. The result never settles, so that no further poll interrupts the navigation. */
+/**
+ * Navigates to the sign-in page of the application that hosts the dashboard. The returned promise
+ * never settles, so that no further poll interrupts the navigation.
+ */
 function signIn() {
   location.replace("api/sign-in");
   return new Promise(() => {});
 }
 
-/** Returns the reply. Every kind of failure has a `message`. */
+/** Calls the API and returns its JSON. On any failure, returns an object with a `message`. */
 async function get(path, query) {
   try {
     const response = await fetch(`api/${path}?${new URLSearchParams(query)}`, {
@@ -158,9 +165,11 @@ async function get(path, query) {
       signal: AbortSignal.timeout(TIMEOUT_MS),
       redirect: "manual",
     });
-    // An application with cookies redirects to its sign-in page, which only a navigation can show.
+    // A hosting application with cookie authentication redirects to its sign-in page. fetch()
+    // cannot show that page, so the browser must navigate there.
     if (response.type === "opaqueredirect") return signIn();
-    // An application that hosts the page has its own replies, as when a session has expired.
+    // The reply may not be JSON: an application that hosts the dashboard can send its own error
+    // page, as when a session has expired.
     const reply = await response.json().catch(() => ({}));
     if ([401, 403].includes(response.status))
       return { status: response.status, message: reply.message || "This user may not see the locks." };

@@ -1,4 +1,5 @@
-// The page's own texts. Messages of the library and states of holders are translated by po/zh_CN.po.
+// The Chinese translations of the page's own texts. Those of the library's messages and of the
+// holder states come from po/zh_CN.po, which is served as zh_CN.json.
 const PAGE_ZH = {
   "Lock dashboard": "分布式锁监控面板", "Access token": "访问令牌", "Sign in": "登录",
   "Updated %s ago": "%s 前更新", "Offline": "离线",

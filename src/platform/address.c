@@ -1,4 +1,5 @@
-/* Socket addresses, for which POSIX and Windows have the same functions. */
+/* Resolves and formats socket addresses. One file serves all platforms, because POSIX and Windows
+ * have the same functions for this. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -37,7 +38,8 @@ static void describe_error(int error, char ret_text[PAWLI_ERROR_TEXT_LEN])
 #endif
 }
 
-/* Frees @list. Returns NULL if out of memory. */
+/* Copies the result of getaddrinfo() into a single allocation, and frees @list. Returns NULL if
+ * memory runs out. */
 static struct pawli_address *convert_list(struct addrinfo *list)
 {
     const struct addrinfo *info = list;
@@ -69,8 +71,8 @@ void pawli_address_lookup(const char *host, uint16_t port, bool numeric,
 
     (void)snprintf(service, sizeof service, "%u", (unsigned)port);
     error = getaddrinfo(host, service, &hints, &list);
-    /* AI_ADDRCONFIG ignores loopback, so on an IPv6-only host it hides names that resolve to
-     * 127.0.0.1. */
+    /* If the name was not found, try again without AI_ADDRCONFIG. That flag ignores the loopback
+     * interface, so on an IPv6-only host it hides names that resolve to 127.0.0.1. */
     hints.ai_flags = AI_NUMERICSERV;
     if (!numeric && is_not_found(error))
         error = getaddrinfo(host, service, &hints, &list);

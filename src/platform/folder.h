@@ -1,10 +1,11 @@
 /* What the file store needs from the operating system: a folder whose files several processes lock,
- * read and write, and the identity of the current boot.
+ * read and write, and the identity of the current boot. Paths are UTF-8. No function waits for
+ * another process.
  *
- * Paths are UTF-8. A function that returns int returns 0 or one of these, with the cause in
- * pawli_last_error(): PAWL_ENOPERM, PAWL_EREADONLY, PAWL_ENOSPACE, PAWL_ENOMEM, PAWL_ESYSTEM,
- * PAWL_EURL if the path cannot be a folder, and PAWL_EBUSY if another process is in the way for
- * now. None of them waits for another process. */
+ * Unless noted otherwise, a function that returns int returns 0 or an error, whose cause is in
+ * pawli_last_error(). PAWL_EBUSY means that another process is using the file at the moment, and
+ * PAWL_EURL that the path cannot be a folder. The other errors are PAWL_ENOPERM, PAWL_EREADONLY,
+ * PAWL_ENOSPACE, PAWL_ENOMEM and PAWL_ESYSTEM. */
 #ifndef PAWLI_PLATFORM_FOLDER_H
 #define PAWLI_PLATFORM_FOLDER_H
 
@@ -16,7 +17,9 @@
 
 struct pawli_boot {
     char id[40]; /* changes with every boot; padded with NULs */
-    /* How far pawli_boot_ns() is ahead of the machine's clock, as in a time namespace. */
+    /* How far this process's pawli_boot_ns() is ahead of the machine's own boot clock. It is 0
+     * except in a Linux time namespace. Subtracting it gives times that all processes can
+     * compare. */
     int64_t clock_offset_ns;
 };
 
@@ -24,19 +27,21 @@ int pawli_boot_identify(struct pawli_boot *ret_boot);
 
 /* ---- Folders ---- */
 
-/* Returns the part of a file URL's @path, which starts with '/', that is this system's absolute
- * path. Returns NULL if there is none, as on Windows without a drive. */
+/* Returns the absolute file path within @path, the path of a file:// URL. On Windows, "/C:/locks"
+ * gives "C:/locks", and a path without a drive gives NULL. Other systems return @path itself. */
 const char *pawli_path_in_url(const char *path);
 
-/* Creates the folder and its missing parents, for this user only. An existing one is unchanged. */
+/* Creates the folder and its missing parents, accessible only to this user. The permissions of an
+ * existing folder are not changed. */
 int pawli_folder_create(const char *path);
-/* Tests whether this user may create files in the folder, as far as the system can tell without
- * trying. May return PAWLI_FILE_MISSING. */
+/* Checks whether this user may create files in the folder, as far as the system can tell without
+ * trying. Returns 0 if so, PAWLI_FILE_MISSING if the folder does not exist, or an error. */
 int pawli_folder_check_writable(const char *path);
 
 #define PAWLI_FOLDER_PRIVATE 1
-/* Also returns PAWL_ENOTSUP, unless only this kernel can be using the folder's file system, and
- * PAWLI_FOLDER_PRIVATE if that seems to be a container's own. */
+/* Checks that the folder is on a local file system, and returns 0 if so. Returns PAWL_ENOTSUP if
+ * other machines may share the file system, as with NFS. Returns PAWLI_FOLDER_PRIVATE if it seems
+ * to be a container's own file system, whose locks other containers would not see. */
 int pawli_folder_check_local(const char *path);
 
 /* ---- Files ---- */
@@ -48,26 +53,29 @@ struct pawli_file {
     intptr_t handle;
 };
 
-/* Opens a file for reading and writing, and does not follow a symbolic link. Without @create, it
- * may return PAWLI_FILE_MISSING. Whoever may write to the folder may use a new file. */
+/* Opens a file for reading and writing, without following a symbolic link. If the file does not
+ * exist and @create is false, returns PAWLI_FILE_MISSING. A new file is accessible to all users who
+ * may write to the folder. */
 int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file);
-/* Does nothing with PAWLI_NO_FILE. Ends the file's lock, unless a forked child still shares it. */
+/* Closes the file, which also releases its lock unless a forked child still has it open. Does
+ * nothing if *@file is PAWLI_NO_FILE. */
 void pawli_file_close(struct pawli_file *file);
 
-/* Takes an advisory lock, which excludes every other open file, also in this process. */
+/* Takes an advisory lock on the file, or returns PAWL_EBUSY without waiting. The lock belongs to
+ * this open file, so it also conflicts with locks through other handles in the same process. */
 int pawli_file_lock(struct pawli_file file, bool exclusive);
 void pawli_file_unlock(struct pawli_file file);
 
-/* Reads fewer than @len bytes only at the end of the file. */
+/* Reads @len bytes at @offset. *@ret_len is less than @len only if the file ends first. */
 int pawli_file_read(struct pawli_file file, int64_t offset, void *ret_data, size_t len,
                     size_t *ret_len);
 int pawli_file_write(struct pawli_file file, int64_t offset, const void *data, size_t len);
-/* Returns when the file's contents would survive a power failure. */
+/* Flushes the file to the disk, and returns once its contents would survive a power failure. */
 int pawli_file_flush(struct pawli_file file);
 
-/* Atomic. The file must be closed. */
+/* Renames a file within @folder atomically. The file must be closed. */
 int pawli_file_rename(const char *folder, const char *name, const char *new_name);
-/* A missing file is no error. */
+/* Deletes a file. Also returns 0 if the file does not exist. */
 int pawli_file_delete(const char *folder, const char *name);
 
 #endif

@@ -1,3 +1,4 @@
+/* Portable versions of the string and memory functions that C11 lacks. See libc.h. */
 #include "platform/libc.h"
 
 #include <stdint.h>
@@ -6,7 +7,8 @@
 
 void explicit_bzero(void *data, size_t len)
 {
-    /* The compiler cannot remove a call through a volatile pointer. */
+    /* Call memset() through a volatile pointer, so that the compiler cannot optimize away the
+     * erasing of a secret. */
     static void *(*const volatile set)(void *, int, size_t) = memset;
 
     (void)set(data, 0, len);

@@ -1,17 +1,18 @@
-/* The functions beyond C11 that the library may use. Some supported C library lacks each of them,
- * so all platforms use the versions in libc.c. The build hides the C library's own extensions from
- * the files outside platform/, so a file that uses one without this header does not compile. */
+/* The string and memory functions beyond C11 that the library may use. Each is missing from at
+ * least one supported C library, so all platforms use pawl's own versions. Outside platform/, the
+ * build hides the C library's extensions, so a file that uses one without this header does not
+ * compile. */
 #ifndef PAWLI_PLATFORM_LIBC_H
 #define PAWLI_PLATFORM_LIBC_H
 
-/* These must be read before the names below become macros. */
+/* Include the standard headers first, so that the macros below do not rename their declarations. */
 #include <stdlib.h>
 #include <string.h>
 
 #define MIN(a, b) (((a) < (b)) ? (a) : (b))
 #define MAX(a, b) (((a) > (b)) ? (a) : (b))
 
-#undef stpcpy /* macros in some C libraries */
+#undef stpcpy /* some C libraries define these functions as macros */
 #undef strcasecmp
 #undef strncasecmp
 
@@ -32,7 +33,7 @@ void *reallocarray(void *old, size_t n, size_t size);
 char *strndup(const char *text, size_t max_len);
 size_t strnlen(const char *text, size_t max_len);
 char *strsep(char **rest, const char *separators);
-/* These two ignore the case of ASCII letters only, whatever the locale. */
+/* strncasecmp() and strcasestr() ignore the case of ASCII letters only, whatever the locale. */
 int strncasecmp(const char *a, const char *b, size_t max_len);
 char *strcasestr(const char *text, const char *part);
 

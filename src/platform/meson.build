@@ -9,7 +9,8 @@ posix_sources = files(
   'posix/thread.c',
   'posix/trust_store.c',
 )
-# The tests build the rest of the code for macOS on Linux, which lacks the calls in this file.
+# The tests build the macOS code on Linux (darwin_on_linux). darwin/machine.c needs calls that only
+# macOS has, so such a build uses the Linux file instead.
 darwin_machine = host_machine.system() == 'darwin' ? 'darwin/machine.c' : 'linux/machine.c'
 platform_sources = {
   'linux': posix_sources + files('linux/machine.c', 'linux/poller.c', 'linux/process.c'),

@@ -34,7 +34,8 @@ uint64_t pawli_openssl_config_options(void);
 /* Returns the path of the system's CA file, or NULL on Windows. May be called at any time. */
 const char *pawli_trust_store_file(void);
 
-/* Brings the cache up to date. Returns 0 or PAWL_ENOMEM. */
+/* Loads the system's CA certificates into @roots, unless their files are unchanged since the last
+ * load. Returns 0 or PAWL_ENOMEM. */
 int pawli_trust_store_load(struct pawli_trust_store *roots);
 /* Makes @ctx verify against the trust store, which must be loaded. */
 void pawli_trust_store_attach(struct pawli_trust_store *roots, struct ssl_ctx_st *ctx);

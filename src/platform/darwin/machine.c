@@ -1,4 +1,5 @@
-/* The current boot, and which file systems are local. */
+/* For the file store on macOS: identifies the current boot, and checks that a folder is on a local
+ * file system. */
 #include <stddef.h>
 #include <string.h>
 #include <sys/mount.h>
@@ -18,7 +19,8 @@ int pawli_boot_identify(struct pawli_boot *ret_boot)
                                                                                    : PAWL_ESYSTEM;
 }
 
-/* MNT_LOCAL is not enough: FUSE and a virtual machine's shared folders can set it. */
+/* Accepts only APFS and HFS+ as local. The mount flag MNT_LOCAL is no proof, because FUSE and a
+ * virtual machine's shared folders can set it too. */
 int pawli_folder_check_local(const char *path)
 {
     struct statfs fs;

@@ -1,4 +1,6 @@
-/* Waits in slices, because the timeout of poll() stops during a suspend. A wakeup is a pipe. */
+/* The poller and wakeups on macOS. The timeout of poll() stops while the machine is suspended, so a
+ * timed wait lasts at most 250 ms before the clock is read again. A wakeup, which lets one thread
+ * interrupt the poll() of another, is a pipe. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdbool.h>
@@ -24,7 +26,8 @@ int pawli_wakeup_open(struct pawli_wakeup *ret_wakeup)
     return 0;
 }
 
-/* A full pipe is already readable. */
+/* Makes the wakeup readable. If the write fails because the pipe is full, it is readable
+ * already. */
 void pawli_wakeup_signal(struct pawli_wakeup wakeup)
 {
     while (write(wakeup.write_fd, "", 1) < 0 && errno == EINTR)

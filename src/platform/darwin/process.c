@@ -1,3 +1,4 @@
+/* Random bytes and the identity of this process on macOS. */
 #include <errno.h>
 #include <stdlib.h>
 #include <sys/types.h>
@@ -6,7 +7,7 @@
 
 #include "platform/platform.h"
 
-#define ENTROPY_MAX ((size_t)256) /* per call */
+#define ENTROPY_MAX ((size_t)256) /* the most bytes that one call of getentropy() returns */
 
 int pawli_random_bytes(void *ret_bytes, size_t len)
 {

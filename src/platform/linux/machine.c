@@ -1,4 +1,5 @@
-/* The current boot, and which file systems are local. */
+/* For the file store on Linux: identifies the current boot, and checks that a folder is on a local
+ * file system. */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -14,7 +15,9 @@
 
 #define OVERLAYFS 0x794c7630
 
-/* The file has one line for each clock, such as "boottime 5 0". Older kernels lack it. */
+/* Returns by how much this process's time namespace shifts CLOCK_BOOTTIME.
+ * /proc/self/timens_offsets has a line such as "boottime 5 0", in seconds and nanoseconds. Older
+ * kernels lack that file, and the offset is then 0. */
 static int64_t time_namespace_offset_ns(void)
 {
     char text[256];
@@ -37,7 +40,8 @@ int pawli_boot_identify(struct pawli_boot *ret_boot)
     return 0;
 }
 
-/* Docker and Podman can also keep a container's files on Btrfs or ZFS. */
+/* Returns true if @path is on the root file system of a Docker or Podman container. Checking for
+ * overlayfs is not enough, because they can also keep a container's files on Btrfs or ZFS. */
 static bool is_on_container_root(const char *path)
 {
     struct stat root, folder;
@@ -46,8 +50,9 @@ static bool is_on_container_root(const char *path)
            stat("/", &root) == 0 && stat(path, &folder) == 0 && root.st_dev == folder.st_dev;
 }
 
-/* New network and shared file systems keep appearing, so this lists the local ones instead. The
- * numbers are from statfs(2) and the file systems' sources. */
+/* Accepts only the file systems that are known to be local. A list of forbidden ones would miss new
+ * network and shared file systems. The type numbers are from statfs(2) and from the file systems'
+ * sources. */
 int pawli_folder_check_local(const char *path)
 {
     static const uint32_t local_types[] = {

@@ -1,5 +1,6 @@
-/* The timeout of poll() stops during a suspend. A timerfd on CLOCK_BOOTTIME ends the wait instead,
- * so overdue timers fire immediately. A wakeup is an eventfd. */
+/* The poller and wakeups on Linux. The timeout of poll() stops while the machine is suspended. So a
+ * timerfd on CLOCK_BOOTTIME ends the wait instead, and overdue timers fire immediately after a
+ * resume. A wakeup, which lets one thread interrupt the poll() of another, is an eventfd. */
 #include <errno.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -59,7 +60,8 @@ void pawli_poller_close(struct pawli_poller *poller)
         close(poller->timer);
 }
 
-/* Only moves the timer earlier. A spurious wakeup is cheaper than a system call per wait. */
+/* Makes the timerfd fire at @at_ns at the latest. A timer that is set to an earlier time is left
+ * alone, because one needless wakeup costs less than a system call for every wait. */
 static void arm_timer(struct pawli_poller *poller, int64_t at_ns)
 {
     struct itimerspec when = { 0 };

@@ -1,3 +1,4 @@
+/* Random bytes and the identity of this process on Linux. */
 #include <errno.h>
 #include <stdio.h>
 #include <string.h>
@@ -12,7 +13,8 @@ int pawli_random_bytes(void *ret_bytes, size_t len)
     unsigned char *at = ret_bytes;
 
     while (len > 0) {
-        long n = syscall(SYS_getrandom, at, len, 0); /* glibc has a wrapper only since 2.25 */
+        /* Use the raw system call, because glibc before 2.25 has no getrandom(). */
+        long n = syscall(SYS_getrandom, at, len, 0);
 
         if (n < 0 && errno == EINTR)
             continue;
@@ -46,8 +48,9 @@ static void start_ticks(char *ret_text, size_t len)
         (void)snprintf(ret_text, len, "%.*s", (int)(end - field - 1), field + 1);
 }
 
-/* Writes the first 8 digits of the boot ID. In a container, '.' and the last 7 hex digits of the
- * PID namespace's inode follow. */
+/* Writes a text that identifies where this process's pid is meaningful: the first 8 digits of the
+ * boot ID. In a container, '.' and the last 7 hex digits of the PID namespace's inode number
+ * follow. */
 static void pid_scope(char *ret_text, size_t len)
 {
     const ino_t initial_ns_inode = 0xeffffffc;

@@ -1,10 +1,12 @@
+/* The clocks on Linux and macOS. */
 #include <stdint.h>
 #include <time.h>
 
 #include "platform/platform.h"
 
 #ifdef __APPLE__
-#define BOOT_CLOCK CLOCK_MONOTONIC_RAW /* mach_continuous_time(), which counts sleep */
+/* On macOS this clock is mach_continuous_time(), which keeps running while the machine sleeps. */
+#define BOOT_CLOCK CLOCK_MONOTONIC_RAW
 #else
 #define BOOT_CLOCK CLOCK_BOOTTIME
 #endif

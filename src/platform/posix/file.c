@@ -1,4 +1,4 @@
-/* Errors, files and the environment. */
+/* System errors, files and environment variables on Linux and macOS. */
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
@@ -28,7 +28,7 @@ bool pawli_error_is_bad_path(int error)
 
 const char *pawli_error_text(int error, char ret_text[PAWLI_ERROR_TEXT_LEN])
 {
-#ifdef __GLIBC__ /* its strerror_r() returns the message, and may not use the buffer */
+#ifdef __GLIBC__ /* glibc's strerror_r() returns the message, and might not fill the buffer */
     char buffer[PAWLI_ERROR_TEXT_LEN];
 
     (void)snprintf(ret_text, sizeof buffer, "%s", strerror_r(error, buffer, sizeof buffer));

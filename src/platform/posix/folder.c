@@ -1,3 +1,4 @@
+/* The file store's folder and file operations on Linux and macOS. See platform/folder.h. */
 #include "platform/folder.h"
 
 #include <errno.h>
@@ -76,8 +77,9 @@ int pawli_folder_check_writable(const char *path)
     return errno == ENOENT ? PAWLI_FILE_MISSING : result_of_errno();
 }
 
-/* The umask would lock out the folder's other users, and so would a file that root has
- * created. Best effort: some file systems have no owners or modes. */
+/* Makes a new file readable and writable for all users who may write to its folder. Otherwise the
+ * umask, or root as the file's owner, would keep them from using the locks. Failures are ignored,
+ * because some file systems have no owners or modes. */
 static void share_like_folder(int fd, const char *folder)
 {
     struct stat st;
@@ -118,7 +120,9 @@ void pawli_file_close(struct pawli_file *file)
     *file = PAWLI_NO_FILE;
 }
 
-/* Not fcntl(): its locks belong to the process, and end when it closes any copy of the file. */
+/* Uses flock() rather than fcntl(). An fcntl() lock belongs to the whole process, so it would not
+ * exclude another client in this process, and closing any descriptor of the file would release
+ * it. */
 int pawli_file_lock(struct pawli_file file, bool exclusive)
 {
     int operation = (exclusive ? LOCK_EX : LOCK_SH) | LOCK_NB;

@@ -1,4 +1,5 @@
-/* The code is lock-free, because a mutex held during a fork would stay locked in the child. */
+/* Detects that the process has forked, with a counter that each child increments. It uses atomics,
+ * because a mutex that another thread holds during fork() would stay locked in the child. */
 #include <errno.h>
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -16,7 +17,8 @@ static void start_generation(void)
 
 int pawli_fork_watch(unsigned *ret_generation)
 {
-    /* Racing threads may each register the handler. That only skips numbers. */
+    /* Two threads can race here and both register the handler. That is harmless: a fork then raises
+     * the generation by more than 1, and it only needs to change. */
     if (!atomic_load(&has_handler) && pthread_atfork(NULL, NULL, start_generation) != 0) {
         errno = ENOMEM;
         return PAWL_ESYSTEM;

@@ -1,4 +1,4 @@
-/* What the pollers of Linux and macOS share. */
+/* The wrapper around poll() that the pollers of Linux and macOS share. */
 #ifndef PAWLI_PLATFORM_POSIX_POLL_H
 #define PAWLI_PLATFORM_POSIX_POLL_H
 
@@ -13,8 +13,8 @@ _Static_assert(sizeof(struct pawli_pollfd) == sizeof(struct pollfd) && PAWLI_IN 
                    PAWLI_OUT == POLLOUT,
                "struct pawli_pollfd is passed to poll()");
 
-/* Prevents a busy loop if polling fails, for example after the application closed our
- * descriptors. */
+/* The pause after poll() has failed, for example because the application has closed our
+ * descriptors. It prevents a busy loop. */
 #define POLL_ERROR_DELAY_MS 100
 
 static inline bool poll_or_pause(struct pawli_pollfd *fds, size_t n, int timeout_ms)

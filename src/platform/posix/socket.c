@@ -1,3 +1,4 @@
+/* Non-blocking stream sockets on Linux and macOS. */
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
@@ -14,7 +15,8 @@
 #define TCP_KEEPIDLE TCP_KEEPALIVE
 #endif
 
-/* Best effort: the command timeout also detects a dead peer. */
+/* Sets a socket option and ignores a failure. Even without TCP keepalive, the command timeout
+ * detects a dead peer. */
 static void set_option(int fd, int level, int name, int value)
 {
     (void)setsockopt(fd, level, name, &value, sizeof value);
@@ -27,13 +29,14 @@ static int open_socket(int family)
     return socket(family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
 }
 
-/* Takes effect at once, even if a forked child has inherited the socket. */
+/* Aborts the connection with a TCP reset, by connecting the socket to AF_UNSPEC. Unlike close(),
+ * this takes effect at once even if a forked child has inherited the socket. */
 static void reset_connection(int fd)
 {
     const struct sockaddr unspecified = { .sa_family = AF_UNSPEC };
 
     (void)connect(fd, &unspecified, sizeof unspecified);
-    (void)shutdown(fd, SHUT_RDWR); /* for a Unix socket */
+    (void)shutdown(fd, SHUT_RDWR); /* a Unix socket cannot be reset, so shut it down */
 }
 
 #else
@@ -52,7 +55,8 @@ static int open_socket(int family)
     return fd;
 }
 
-/* Takes effect at close(). A shutdown() before that would send the pending data. */
+/* Makes the following close() abort the connection with a TCP reset. Do not call shutdown() first:
+ * it would send the pending data that the reset should discard. */
 static void reset_connection(int fd)
 {
     const struct linger discard = { .l_onoff = 1, .l_linger = 0 };
@@ -77,7 +81,9 @@ int pawli_socket_connect(const struct pawli_address *address, pawl_fd *ret_fd)
         set_option(fd, IPPROTO_TCP, TCP_KEEPCNT, PAWLI_KEEPALIVE_PROBES);
     }
     if (connect(fd, to, (socklen_t)address->len) != 0 && errno != EINPROGRESS && errno != EINTR) {
-        int err = errno; /* includes EAGAIN from a Unix socket whose backlog is full */
+        /* Save errno across close(). EAGAIN is a failure too: it comes from a Unix socket whose
+         * listen backlog is full. */
+        int err = errno;
 
         close(fd);
         errno = err;
@@ -131,7 +137,8 @@ ptrdiff_t pawli_socket_write(pawl_fd fd, const void *data, size_t len)
     return io_result(n);
 }
 
-/* close() alone leaves the connection open if a forked child has inherited the socket. */
+/* Ends the connection explicitly before closing the descriptor. close() alone would leave it open
+ * if a forked child has inherited the socket. */
 void pawli_socket_close(pawl_fd fd, enum pawli_close_mode mode)
 {
     if (mode == PAWLI_CLOSE_RESET)
@@ -144,7 +151,9 @@ void pawli_socket_close(pawl_fd fd, enum pawli_close_mode mode)
 pawl_fd pawli_socket_duplicate(pawl_fd fd)
 {
 #ifdef SO_NOSIGPIPE
-    set_option(fd, SOL_SOCKET, SO_NOSIGPIPE, 1); /* ZooKeeper's client does not set it */
+    /* ZooKeeper's client library does not suppress SIGPIPE on its socket in this way, so do it
+     * here. */
+    set_option(fd, SOL_SOCKET, SO_NOSIGPIPE, 1);
 #endif
     return fcntl(fd, F_SETFD, FD_CLOEXEC) < 0 ? -1 : fcntl(fd, F_DUPFD_CLOEXEC, 3);
 }

@@ -1,3 +1,4 @@
+/* Threads, mutexes and condition variables on Linux and macOS. */
 #include <errno.h>
 #include <signal.h>
 #include <stdbool.h>
@@ -7,7 +8,8 @@
 
 #include "platform/platform.h"
 
-/* These signals stay unblocked so that the application's crash handler can run. */
+/* The library's threads block all signals except these faults, so that the application's crash
+ * handler can still run. */
 static const int faults[] = { SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP, SIGSYS };
 
 /* OpenSSL and user callbacks need this much stack, even if the process default is smaller. */
@@ -89,7 +91,8 @@ void pawli_mutex_destroy(struct pawli_mutex *mutex)
     pthread_mutex_destroy(&mutex->state);
 }
 
-/* None of these calls allocates or fails on the supported systems. */
+/* The results are ignored, because none of these pthread calls allocates memory or fails on the
+ * supported systems. */
 void pawli_cond_init(struct pawli_cond *cond)
 {
     pthread_condattr_t attr;
@@ -102,7 +105,8 @@ void pawli_cond_init(struct pawli_cond *cond)
     (void)pthread_condattr_destroy(&attr);
 }
 
-/* Changes of the system time do not affect the timeout, which is less than a second. */
+/* Waits on @cond for at most @timeout_ns, which must be less than a second. Setting the system time
+ * does not affect the timeout. */
 static void wait_for(pthread_cond_t *cond, pthread_mutex_t *mutex, long timeout_ns)
 {
 #ifdef __APPLE__

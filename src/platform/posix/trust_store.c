@@ -1,5 +1,5 @@
-/* The CA certificates are in a file and a directory, which SSL_CERT_FILE and SSL_CERT_DIR
- * override. */
+/* Loads the system's CA certificates on Linux and macOS. They are in one file and one directory,
+ * whose paths the variables SSL_CERT_FILE and SSL_CERT_DIR can override. */
 #include "platform/trust_store.h"
 
 #include <stdint.h>
@@ -21,13 +21,14 @@
 
 #ifdef PAWLI_BUNDLED_OPENSSL
 
-/* A bundled OpenSSL knows only the paths of the machine that built it. */
+/* Looks for the system's CA file in the usual places. The default path of a bundled OpenSSL is of
+ * no use, because it is that of the machine that built it. */
 static const char *default_file(void)
 {
     static const char *const files[] = {
         "/etc/ssl/certs/ca-certificates.crt",                /* Debian, Ubuntu, Alpine, Arch */
         "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem", /* Fedora, RHEL */
-        "/etc/pki/tls/certs/ca-bundle.crt",                  /* older versions of those */
+        "/etc/pki/tls/certs/ca-bundle.crt",                  /* older Fedora and RHEL */
         "/etc/ssl/ca-bundle.pem",                            /* SUSE */
     };
 
@@ -63,7 +64,8 @@ const char *pawli_trust_store_file(void)
     return choose_path("SSL_CERT_FILE", DEFAULT_FILE);
 }
 
-/* Returns all zeros if the path does not exist. */
+/* Returns the inode, size and change time of @path, to detect a later change. All are 0 if the path
+ * does not exist. */
 static struct pawli_file_version file_version(const char *path)
 {
     struct stat st;
@@ -81,7 +83,8 @@ int pawli_trust_store_load(struct pawli_trust_store *roots)
 {
     const char *file_path = pawli_trust_store_file();
     const char *dir_path = choose_path("SSL_CERT_DIR", DEFAULT_DIR);
-    /* Stat before loading, so that a concurrent update triggers another reload. */
+    /* Read the files' versions before loading them. If they change during the load, the next call
+     * then sees a new version and loads them again. */
     struct pawli_file_version file = file_version(file_path);
     struct pawli_file_version dir = file_version(dir_path);
 
@@ -95,7 +98,8 @@ int pawli_trust_store_load(struct pawli_trust_store *roots)
     roots->store = X509_STORE_new();
     if (roots->store == NULL)
         return PAWL_ENOMEM;
-    /* On failure the store is empty, and certificate verification reports the error. */
+    /* Ignore failures here. Without CA certificates, verifying the server fails later and reports
+     * the error. */
     (void)X509_STORE_load_file(roots->store, file_path);
     (void)X509_STORE_load_path(roots->store, dir_path);
     roots->file = file;
@@ -108,7 +112,8 @@ void pawli_trust_store_attach(struct pawli_trust_store *roots, SSL_CTX *ctx)
     SSL_CTX_set1_cert_store(ctx, roots->store);
 }
 
-/* Verification never pauses the handshake here. */
+/* Always returns -1. On POSIX systems, OpenSSL verifies certificates synchronously, so there is
+ * nothing to wait for. */
 pawl_fd pawli_trust_store_pending_fd(SSL *ssl)
 {
     (void)ssl;

@@ -1,3 +1,4 @@
+/* The clocks on Windows. */
 #include <stddef.h>
 #include <stdint.h>
 
@@ -16,7 +17,8 @@ static void find_clock(void)
     interrupt_time = (interrupt_time_fn)optional_function("QueryInterruptTimePrecise");
 }
 
-/* The interrupt time counts sleep and hibernation. Only Wine needs the performance counter. */
+/* Reads Windows' interrupt time, which keeps running during sleep and hibernation. The performance
+ * counter is only a fallback for Wine, which lacks that function. */
 int64_t pawli_boot_ns(void)
 {
     static struct pawli_once once = PAWLI_ONCE_INIT;

@@ -1,5 +1,6 @@
-/* Errors, files and the environment. The C runtime's functions would use the ANSI code page, and
- * its copy of the environment misses what the application sets later. */
+/* System errors, files and environment variables on Windows. This file avoids the C runtime's
+ * fopen() and getenv(): they use the ANSI code page instead of UTF-8, and getenv() misses variables
+ * that the application sets after startup. */
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -37,7 +38,8 @@ const char *pawli_error_text(int error, char ret_text[PAWLI_ERROR_TEXT_LEN])
     return ret_text;
 }
 
-/* The caller frees the result of these two. They return NULL if out of memory. */
+/* utf16_copy() and utf8_copy() convert a string into a new allocation, which the caller frees. They
+ * return NULL if memory runs out. */
 static wchar_t *utf16_copy(const char *text)
 {
     int len = MultiByteToWideChar(CP_UTF8, 0, text, -1, NULL, 0);
@@ -58,7 +60,8 @@ static char *utf8_copy(const wchar_t *text)
     return copy;
 }
 
-/* Lets another process replace the file meanwhile. */
+/* Opens a file for reading, but lets other processes change or replace it while it is open, as when
+ * a password is rotated. */
 static HANDLE open_file(const wchar_t *path)
 {
     return CreateFileW(path, GENERIC_READ, FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE,
@@ -88,13 +91,14 @@ int pawli_read_first_line(const char *path, char *ret_text, size_t size)
     return file != INVALID_HANDLE_VALUE && error == 0 ? 0 : rc;
 }
 
-/* Pipes and devices begin with \\.\, and asking for their attributes would open them. */
 bool pawli_home_denies(const char *path)
 {
     (void)path;
     return false;
 }
 
+/* A path that begins with \\.\ is a pipe or a device. It is rejected by its name alone, because
+ * asking for its attributes would open it. */
 bool pawli_is_regular_file(const char *path)
 {
     wchar_t *wide = strncmp(path, "\\\\.\\", 4) != 0 ? utf16_copy(path) : NULL;
@@ -124,7 +128,8 @@ int pawli_getenv(const char *name, char **ret_value)
     *ret_value = NULL;
     if (rc == 0 && GetEnvironmentVariableW(wide, value, TEXT_MAX) > 0) {
         *ret_value = utf8_copy(value);
-        SecureZeroMemory(value, TEXT_MAX * sizeof *value); /* it may be a password */
+        /* Erase the buffer, because the variable may be a password. */
+        SecureZeroMemory(value, TEXT_MAX * sizeof *value);
         rc = *ret_value != NULL ? 0 : PAWL_ENOMEM;
     }
     free(value);

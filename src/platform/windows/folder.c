@@ -1,3 +1,4 @@
+/* The file store's folder and file operations on Windows. See platform/folder.h. */
 #include "platform/folder.h"
 
 #include <ctype.h>
@@ -14,9 +15,11 @@
 
 #define PATH_LEN 1024
 #define SHARE_ALL (FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE)
-/* KUSER_SHARED_DATA.BootId (ntddk.h), which Windows 10 maps into every process. */
+/* The address of a counter that changes with each boot: KUSER_SHARED_DATA.BootId in ntddk.h.
+ * Windows 10 maps it into every process. */
 #define BOOT_ID_ADDRESS 0x7ffe02c4
-/* A locked range cannot be read by others, so the locked byte is far beyond the data. */
+/* The byte on which file locks are taken. It lies far beyond the file's data, because on Windows a
+ * lock also keeps other processes from reading the locked range. */
 #define LOCKED_BYTE ((OVERLAPPED){ .OffsetHigh = 0x40000000 })
 
 static int result_of_last_error(void)
@@ -30,7 +33,7 @@ static int result_of_last_error(void)
     case ERROR_HANDLE_DISK_FULL:
         return PAWL_ENOSPACE;
     case ERROR_LOCK_VIOLATION:
-    case ERROR_SHARING_VIOLATION: /* as from a virus scanner */
+    case ERROR_SHARING_VIOLATION: /* another program, such as a virus scanner, has it open */
         return PAWL_EBUSY;
     default:
         return PAWL_ESYSTEM;
@@ -65,7 +68,8 @@ int pawli_boot_identify(struct pawli_boot *ret_boot)
     return 0;
 }
 
-/* Without a drive, the path would depend on each process's current drive. */
+/* Turns "/C:/locks" into "C:/locks". A path without a drive is rejected, because processes with
+ * different current drives would use different folders. */
 const char *pawli_path_in_url(const char *path)
 {
     bool has_drive =
@@ -74,8 +78,9 @@ const char *pawli_path_in_url(const char *path)
     return has_drive ? path + 1 : NULL;
 }
 
-/* Gives this user, the system and the administrators full access, which files inherit. Free the
- * result with LocalFree(). Returns NULL after an error. */
+/* Returns a security descriptor that gives full access only to this user, the system and the
+ * administrators. Files in the folder inherit it. Free it with LocalFree(). Returns NULL after an
+ * error. */
 static PSECURITY_DESCRIPTOR private_descriptor(void)
 {
     union {
@@ -118,7 +123,8 @@ static bool is_missing(DWORD error)
     return error == ERROR_FILE_NOT_FOUND || error == ERROR_PATH_NOT_FOUND;
 }
 
-/* A user can have access to a folder and none to its parents, so only a missing part is created. */
+/* Creates only the parts of @path that are known to be missing. A user can have access to a folder
+ * but not to its parents, and an attempt to create those would fail. */
 int pawli_folder_create(const char *path)
 {
     wchar_t part[PATH_LEN];
@@ -142,7 +148,8 @@ int pawli_folder_check_writable(const char *path)
     return is_missing(GetLastError()) ? PAWLI_FILE_MISSING : result_of_last_error();
 }
 
-/* Mapped network drives, WSL's files and most shared folders of virtual machines are remote. */
+/* Accepts only local drives. Windows reports mapped network drives, WSL's files and most shared
+ * folders of virtual machines as remote, so these are rejected. */
 int pawli_folder_check_local(const char *path)
 {
     wchar_t folder[PATH_LEN], volume[PATH_LEN];

@@ -1,3 +1,4 @@
+/* Random bytes and the identity of this process on Windows. */
 #include <stdbool.h>
 #include <stdio.h>
 
@@ -13,7 +14,8 @@ int pawli_random_bytes(void *ret_bytes, size_t len)
     return BCRYPT_SUCCESS(status) ? 0 : PAWL_ESYSTEM;
 }
 
-/* The start time counts from 1601, so it needs no scope. */
+/* Leaves `scope` empty. On Windows, the start time of a process is an absolute date, so it needs no
+ * boot ID to be unique. */
 void pawli_process_identify(struct pawli_process *ret_process)
 {
     wchar_t host[256];

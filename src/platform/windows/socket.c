@@ -1,6 +1,9 @@
-/* Sockets, wakeups and the poller. WSAPoll() accepts only sockets, so a wakeup is a loopback UDP
- * socket that is connected to itself. Every client opens a wakeup before it resolves a name, which
- * starts Winsock. */
+/* Sockets, wakeups and the poller on Windows. A wakeup lets one thread interrupt the poll of
+ * another. WSAPoll() accepts only sockets, so a wakeup is a loopback UDP socket that is connected
+ * to itself.
+ *
+ * Winsock is initialized when the first socket is opened. That is early enough for DNS lookups,
+ * because every client opens a wakeup before it resolves a name. */
 #include <limits.h>
 #include <stdbool.h>
 #include <stddef.h>
@@ -17,14 +20,15 @@ _Static_assert(sizeof(struct pawli_pollfd) == sizeof(WSAPOLLFD) && PAWLI_IN == P
                    PAWLI_OUT == POLLWRNORM,
                "struct pawli_pollfd is passed to WSAPoll()");
 
-/* Prevents a busy loop if polling fails. */
+/* The pause after WSAPoll() has failed. It prevents a busy loop. */
 #define POLL_ERROR_DELAY_MS 100
 
 static void start_winsock(void)
 {
     WSADATA data;
 
-    (void)WSAStartup(MAKEWORD(2, 2), &data); /* after a failure, no socket can be created */
+    /* Ignore a failure here. Creating a socket then fails, and reports the error. */
+    (void)WSAStartup(MAKEWORD(2, 2), &data);
 }
 
 static SOCKET open_socket(int family, int type)
@@ -40,7 +44,7 @@ static SOCKET open_socket(int family, int type)
     return fd;
 }
 
-/* Keeps the last error, and returns @rc. */
+/* Closes the socket without changing this thread's last error, and returns @rc. */
 static int close_and_fail(SOCKET fd, int rc)
 {
     int error = WSAGetLastError();
@@ -50,14 +54,16 @@ static int close_and_fail(SOCKET fd, int rc)
     return rc;
 }
 
-/* Best effort: the command timeout also detects a dead peer. */
+/* Sets a socket option and ignores a failure. Even without TCP keepalive, the command timeout
+ * detects a dead peer. */
 static void set_option(SOCKET fd, int level, int name, DWORD value)
 {
     (void)setsockopt(fd, level, name, (const char *)&value, sizeof value);
 }
 
-/* Windows retries a refused connection for two seconds, which would delay the step from ::1 to
- * 127.0.0.1. Loopback loses no packets, so it needs no retries. */
+/* Turns off SYN retries for a connection to a loopback address, where no packets are lost. Windows
+ * would retry a refused connection for two seconds, which delays the fallback from ::1 to
+ * 127.0.0.1. */
 static void fail_fast_on_loopback(SOCKET fd, const SOCKADDR_INET *to)
 {
     TCP_INITIAL_RTO_PARAMETERS once = { TCP_INITIAL_RTO_UNSPECIFIED_RTT,
@@ -176,7 +182,8 @@ void pawli_poller_close(struct pawli_poller *poller)
     (void)poller;
 }
 
-/* Before Windows 10 2004, WSAPoll() misses a failed connect. The connect timeout then applies. */
+/* Before Windows 10 version 2004, WSAPoll() does not report a failed connect. The attempt then ends
+ * only at the connect timeout. */
 bool pawli_poller_wait(struct pawli_poller *poller, struct pawli_pollfd *fds, size_t n,
                        int64_t until_ns)
 {

@@ -1,3 +1,4 @@
+/* Threads, mutexes and condition variables on Windows. */
 #include <process.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -29,7 +30,8 @@ int pawli_thread_start(void *(*run)(void *arg), void *arg, struct pawli_thread *
     if (start == NULL)
         return PAWL_ESYSTEM;
     *start = (struct start){ run, arg };
-    /* A thread can outlive the last client, so FreeLibrary() must not unmap its code. */
+    /* Pin this DLL in memory. A thread can outlive the last client, and would crash if
+     * FreeLibrary() unmapped its code. */
     (void)GetModuleHandleExA(GET_MODULE_HANDLE_EX_FLAG_PIN | GET_MODULE_HANDLE_EX_FLAG_FROM_ADDRESS,
                              &in_this_module, &module);
     ret_thread->handle = (void *)_beginthreadex(NULL, 0, thread_main, start, 0, NULL);
@@ -97,7 +99,8 @@ void pawli_cond_init(struct pawli_cond *cond)
 
 void pawli_cond_wait(struct pawli_cond *cond, struct pawli_mutex *mutex, int64_t until_ns)
 {
-    DWORD timeout_ms = (DWORD)pawli_wait_slice_ms(until_ns); /* -1 is INFINITE */
+    /* For PAWLI_NEVER the timeout is -1, which the cast turns into INFINITE. */
+    DWORD timeout_ms = (DWORD)pawli_wait_slice_ms(until_ns);
 
     (void)SleepConditionVariableSRW((CONDITION_VARIABLE *)cond, (SRWLOCK *)mutex, timeout_ms, 0);
 }

@@ -1,6 +1,9 @@
-/* Windows decides whether it trusts the server's chain, and OpenSSL then checks the host name.
- * Windows may have to download a root certificate, so it is asked on a helper thread while the
- * handshake pauses. The loop never waits for it, and the connect timeout ends the pause. */
+/* Verifies TLS certificates on Windows. Windows decides whether it trusts the server's certificate
+ * chain, and OpenSSL then checks the host name.
+ *
+ * Windows may have to download a root certificate, so it is asked on a helper thread while the TLS
+ * handshake pauses. The event loop never blocks on that thread, and the connect timeout limits the
+ * pause. */
 #include "platform/trust_store.h"
 
 #include <stdatomic.h>
@@ -19,7 +22,8 @@
 
 #define PENDING (-1)
 
-/* Shared by a connection and its helper thread, which does not use OpenSSL. */
+/* One verification of a certificate chain. The connection and its helper thread each hold a
+ * reference. It contains no OpenSSL objects, because that thread does not use OpenSSL. */
 struct check {
     atomic_int refs;
     atomic_int result; /* PENDING, X509_V_OK or another X509_V_ code */
@@ -28,7 +32,7 @@ struct check {
     PCCERT_CONTEXT leaf;
 };
 
-static int check_index; /* of a connection's check in its ex_data */
+static int check_index; /* index in an SSL object's ex_data at which its struct check is stored */
 
 static void check_unref(struct check *check)
 {
@@ -87,7 +91,8 @@ static bool add_certificate(struct check *check, X509 *certificate, PCCERT_CONTE
     return added;
 }
 
-/* Gives @ssl a running check. Returns false if a resource is lacking. */
+/* Starts a helper thread that verifies the server's certificate chain, and attaches its state to
+ * @ssl. Returns false if memory or another resource runs out. */
 static bool start_check(SSL *ssl, X509_STORE_CTX *peer)
 {
     STACK_OF(X509) *others = X509_STORE_CTX_get0_untrusted(peer);
@@ -116,7 +121,8 @@ static bool start_check(SSL *ssl, X509_STORE_CTX *peer)
     return false;
 }
 
-/* Runs OpenSSL's checks with the certificate that Windows accepted as the only trusted one. */
+/* Runs OpenSSL's own checks, such as that of the host name. Windows has already accepted the
+ * server's certificate, so that is made the only trusted one. */
 static int verify_leaf(X509_STORE_CTX *peer, PCCERT_CONTEXT accepted)
 {
     const unsigned char *der = accepted->pbCertEncoded;
@@ -157,7 +163,8 @@ static void register_check_index(void)
     check_index = SSL_get_ex_new_index(0, NULL, NULL, NULL, on_ssl_freed);
 }
 
-/* Linked statically, OpenSSL does not notice that a thread ends, and would leak its state. */
+/* Frees OpenSSL's per-thread state when a thread exits. A statically linked OpenSSL does not notice
+ * that by itself, and would leak the state. */
 BOOL WINAPI DllMain(HINSTANCE module, DWORD reason, void *reserved);
 BOOL WINAPI DllMain(HINSTANCE module, DWORD reason, void *reserved)
 {
@@ -167,7 +174,8 @@ BOOL WINAPI DllMain(HINSTANCE module, DWORD reason, void *reserved)
     return TRUE;
 }
 
-/* Another user may be able to create the folder of OpenSSL's configuration file. */
+/* Never load OpenSSL's configuration file on Windows. Another user may be able to create its
+ * folder, and so control the configuration of this process. */
 uint64_t pawli_openssl_config_options(void)
 {
     return OPENSSL_INIT_NO_LOAD_CONFIG;

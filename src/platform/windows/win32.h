@@ -11,13 +11,14 @@
 
 #include "platform/platform.h"
 
-/* Looks up a function that Wine or an older Windows 10 lacks. Returns NULL if it does. */
+/* Looks up a function of kernelbase.dll at run time. Returns NULL if it is missing, as can happen
+ * on Wine and on older versions of Windows 10. */
 static inline void (*optional_function(const char *name))(void)
 {
     return (void (*)(void))GetProcAddress(GetModuleHandleW(L"kernelbase.dll"), name);
 }
 
-/* Truncates the text if it does not fit. */
+/* Converts UTF-16 @text to UTF-8, truncated to fit in @size bytes including the NUL. */
 static inline void to_utf8(const wchar_t *text, char *ret_text, int size)
 {
     memset(ret_text, 0, (size_t)size);
