@@ -119,7 +119,7 @@ static int compare_buckets(const void *a, const void *b)
     return (x > y) - (x < y);
 }
 
-/* Rounds up to a conventional duration. */
+/* Rounds @ms up to a duration that a person would choose, such as 5 s, 30 s or 10 minutes. */
 static int64_t round_up(int64_t ms)
 {
     static const int64_t steps[] = { 1000,    2000,    3000,    5000,     10000,    20000,

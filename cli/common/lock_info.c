@@ -22,7 +22,8 @@
 #include "output/printable.h"
 #include "sys/process.h"
 
-/* Inode numbers of the initial namespaces, from linux/proc_ns.h. */
+/* The inode numbers of the host's own PID and time namespaces, from linux/proc_ns.h. Any other
+ * number means a separate namespace, as in a container. */
 #define INITIAL_PID_NAMESPACE 0xeffffffc
 #define INITIAL_TIME_NAMESPACE 0xeffffffa
 /* The library stores only these low bits of a PID namespace's inode number with a lock's holder. */

@@ -16,19 +16,19 @@
 /* A verdict is the diagnosed health of a lock's holder. The values run from the least to the most
  * serious, and are compared to find the worst holder. */
 enum verdict {
-    VERDICT_MIN_HOLD, /* Released, but kept for its minimum hold time. */
+    VERDICT_MIN_HOLD, /* the lock was released, but is kept for its minimum hold time */
     VERDICT_HEALTHY,
-    VERDICT_FIXED,   /* Not renewed by design, as after pawl acquire. */
-    VERDICT_FOREIGN, /* Held through another library, so its renewals are unknown. */
+    VERDICT_FIXED,   /* the lease is deliberately not renewed, as after pawl acquire */
+    VERDICT_FOREIGN, /* another library holds the lock, so its renewals are unknown */
     /* The lock is within one lease of the end that its maximum hold time enforces. */
     VERDICT_ENDING,
     VERDICT_REVOKED,
     /* The hold has ended, but an open database transaction keeps the lock from passing to a
      * waiter. */
     VERDICT_IN_TRANSACTION,
-    VERDICT_LATE,    /* A renewal is overdue. */
-    VERDICT_DEAD,    /* The holder ran on this host and has exited. */
-    VERDICT_CORRUPT, /* More holders than the limit. */
+    VERDICT_LATE,    /* a renewal is overdue */
+    VERDICT_DEAD,    /* the holder ran on this host and has exited */
+    VERDICT_CORRUPT, /* the lock has more holders than its limit allows */
     VERDICT_NO_EXPIRY
 };
 

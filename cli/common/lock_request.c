@@ -53,7 +53,8 @@ void lock_args_finish(struct lock_args *args)
      * hosts, and a host that waited until the lock is free would run the job a second time. */
     if (lock->wait_ms == NOT_GIVEN)
         lock->wait_ms = lock->min_hold_ms > 0 ? 0 : PAWL_FOREVER;
-    /* A short --max-hold also shortens the default lease. */
+    /* A --max-hold below the default lease also shortens the lease, which must not exceed the
+     * maximum hold time. */
     if (lock->lease_ms == NOT_GIVEN) {
         lock->lease_ms = DEFAULT_LEASE_MS;
         if (lock->max_hold_ms >= PAWL_LEASE_MIN_MS && lock->max_hold_ms < DEFAULT_LEASE_MS)

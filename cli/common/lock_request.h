@@ -56,7 +56,9 @@ enum lock_request_state {
 struct lock_request {
     /* The caller sets this group of members before lock_request_open(). */
     const struct lock_args *args;
-    const char *inherited_owner; /* owner of an enclosing pawl run, or NULL */
+    /* If this command runs inside a pawl run of the same lock, the owner with which it can re-enter
+     * that lock. Otherwise NULL. */
+    const char *inherited_owner;
     /* Give up only if a competitor, meaning another owner, really holds the lock. If the acquire
      * fails without one, as in an outage or when no client wins a Redlock majority, keep trying
      * despite the wait timeout, for up to 2 minutes in total. Otherwise a scheduled job could be

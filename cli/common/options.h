@@ -39,10 +39,10 @@ extern struct common_options common_options;
  * to. */
 enum option_type {
     OPTION_END,
-    OPTION_FLAG,     /* bool */
-    OPTION_STRING,   /* const char * */
-    OPTION_DURATION, /* int64_t, in milliseconds */
-    OPTION_NUMBER    /* int64_t, from min to max */
+    OPTION_FLAG,     /* takes no value; sets a bool */
+    OPTION_STRING,   /* stores a const char * */
+    OPTION_DURATION, /* stores an int64_t, in milliseconds */
+    OPTION_NUMBER    /* stores an int64_t between the option's min and max */
 };
 
 /* Describes one command-line option. An array of these ends with { 0 }. */

@@ -242,7 +242,8 @@ pid_t job_start(const struct run *run, struct pawl_lock *lock, int64_t left_ms, 
         exec_job(run, env, supervisor, group, begin_by_ns);
     if (pid < 0)
         print_error(_("cannot start the job: %s"), strerror(errno));
-    /* Parent and child both set the group, because either may run first. */
+    /* Both the parent and the child put the job into its process group, because either may run
+     * first after the fork. */
     if (pid > 0 && group > 0)
         (void)setpgid(pid, group);
     if (leader > 0) {

@@ -45,9 +45,11 @@ struct run_shared {
  * not change afterwards. */
 struct run {
     struct lock_args lock;
-    char **argv;             /* the job's command line, ending with NULL */
-    const char *outer_owner; /* owner of an enclosing pawl run of this lock, or NULL */
-    const char *on_busy;     /* the value of --on-busy: "fail", "skip" or NULL */
+    char **argv; /* the job's command line, ending with NULL */
+    /* If this command runs inside another pawl run of the same lock, the owner with which it can
+     * re-enter that lock. Otherwise NULL. */
+    const char *outer_owner;
+    const char *on_busy; /* the value of --on-busy: "fail", "skip" or NULL */
     bool new_owner;
     bool no_renew;
     bool with_parent;

@@ -356,8 +356,8 @@ static void start_job(struct supervisor *s)
     pid_t group = !s->run->has_terminal ? 0 : s->frontend_group > 0 ? s->frontend_group : -1;
     pid_t job;
 
-    /* This process could hang at any point after the fork, and the frontend must then kill the job.
-     * So publish the deadline before the fork. */
+    /* This process could hang at any point after it has forked the job, and the frontend must then
+     * kill the job before the lease expires. So give the frontend that deadline before the fork. */
     if (left_ns > 0) {
         s->valid_until_ns = now_ns + left_ns;
         publish_deadline(s, kill_by_ns);

@@ -275,7 +275,8 @@ void inherited_fds_init(void)
         int fd = (int)strtol(entry->d_name, NULL, 10);
         int *grown;
 
-        /* A close-on-exec descriptor cannot have been inherited. */
+        /* Skip descriptors with close-on-exec. They cannot have survived the exec, so pawl has
+         * opened them itself. */
         if (fd <= STDERR_FILENO || fcntl(fd, F_GETFD) != 0)
             continue;
         grown = reallocarray(inherited_fds, n_inherited_fds + 1, sizeof *grown);

@@ -16,7 +16,7 @@
 /* ---- The machine ---- */
 
 struct pawli_boot {
-    char id[40]; /* changes with every boot; padded with NULs */
+    char id[40]; /* identifies the current boot of the machine; padded with NULs */
     /* How far this process's pawli_boot_ns() is ahead of the machine's own boot clock. It is 0
      * except in a Linux time namespace. Subtracting it gives times that all processes can
      * compare. */

@@ -28,7 +28,8 @@ int pawli_fork_watch(unsigned *ret_generation)
     return 0;
 }
 
-/* model: watchdog/fork */
+/* Each fork() increments the generation in the child, so a different value means a forked process.
+ * model: watchdog/fork */
 bool pawli_forked(unsigned generation)
 {
     return atomic_load_explicit(&current_generation, memory_order_relaxed) != generation;

@@ -91,7 +91,7 @@ int pawli_trust_store_load(struct pawli_trust_store *roots)
     if (roots->store != NULL && memcmp(&file, &roots->file, sizeof file) == 0 &&
         memcmp(&dir, &roots->dir, sizeof dir) == 0)
         return 0;
-    /* Keep the cache if the files have disappeared, for example after chroot(). */
+    /* Keep the loaded certificates if their files have disappeared, for example after chroot(). */
     if (roots->store != NULL && file.inode == 0 && dir.inode == 0)
         return 0;
     pawli_trust_store_clear(roots);

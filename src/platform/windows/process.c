@@ -50,7 +50,7 @@ const char *pawli_program_name(void)
     return program_name;
 }
 
-/* Windows has no fork(). */
+/* Windows has no fork(), so the three functions for detecting one do nothing. */
 
 int pawli_fork_watch(unsigned *ret_generation)
 {

@@ -8,15 +8,15 @@ struct pawli_thread {
 };
 
 struct pawli_once {
-    void *state; /* INIT_ONCE */
+    void *state; /* has the layout of a Win32 INIT_ONCE */
 };
 
 struct pawli_mutex {
-    void *state; /* SRWLOCK */
+    void *state; /* has the layout of a Win32 SRWLOCK */
 };
 
 struct pawli_cond {
-    void *state; /* CONDITION_VARIABLE */
+    void *state; /* has the layout of a Win32 CONDITION_VARIABLE */
 };
 
 struct pawli_wakeup {
@@ -29,8 +29,8 @@ struct pawli_wakeup {
 #define PAWLI_NO_WAKEUP ((struct pawli_wakeup){ -1 })
 /* clang-format on */
 
-#define PAWLI_IN 0x100u /* POLLRDNORM */
-#define PAWLI_OUT 0x10u /* POLLWRNORM */
+#define PAWLI_IN 0x100u /* the value of POLLRDNORM for WSAPoll() */
+#define PAWLI_OUT 0x10u /* the value of POLLWRNORM for WSAPoll() */
 
 #define PAWLI_UNIX_PATH_MAX 107
 

@@ -127,7 +127,9 @@ struct pawli_conn {
     struct pawli_watch watch;
     struct pawli_replies replies;
     struct pawli_backoff backoff;
-    struct pawli_timer timer; /* next attempt, handshake deadline or reply deadline */
+    /* Fires for the next connection attempt, the handshake timeout or the reply timeout, depending
+     * on the state. */
+    struct pawli_timer timer;
     int64_t reply_deadline_ns;
     int64_t ready_ns;
     /* When the current outage began, or 0 while the connection is ready. If a reply was missing
@@ -140,7 +142,11 @@ struct pawli_conn {
     bool write_blocked;
     bool received_data;
     unsigned n_silent_closes; /* handshakes in a row that the peer closed without a reply */
+    /* State of the single PING that detects a proxy which does not support the handshake's
+     * commands. */
     enum { PAWLI_PING_NONE, PAWLI_PING_SENT, PAWLI_PING_ANSWERED } proxy_test;
+    /* The error of the last failed connection attempt. The same error is logged again only at debug
+     * level, so an owner can preset this to silence an error that it expects. */
     int logged_error;
     char reason[PAWLI_REDIS_DETAIL]; /* text of the latest error; set by pawli_conn_error() */
     char detail[PAWLI_REDIS_DETAIL]; /* error message that belongs to the code in `status` */

@@ -8,8 +8,9 @@ enum pawli_redis_error_kind {
     PAWLI_ERROR_OTHER,
     PAWLI_ERROR_NOSCRIPT,
     PAWLI_ERROR_NOAUTH,
-    PAWLI_ERROR_BUSY,    /* BUSY or LOADING */
-    PAWLI_ERROR_REPLICA, /* READONLY, even from inside a script, or MASTERDOWN */
+    PAWLI_ERROR_BUSY, /* the server replied BUSY (a script is running) or LOADING */
+    /* The server is a replica: it replied READONLY, even from inside a script, or MASTERDOWN. */
+    PAWLI_ERROR_REPLICA,
     PAWLI_ERROR_MOVED,
     PAWLI_ERROR_ASK,
     PAWLI_ERROR_TRYAGAIN,

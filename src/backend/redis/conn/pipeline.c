@@ -16,8 +16,8 @@
 #include "util/list.h"
 #include "util/timers.h"
 
-/* The window limits the calls in flight. Without it, a burst would delay replies beyond
- * command_timeout_ms and a healthy connection would be dropped. */
+/* The window is the limit on the number of calls in flight. Without it, a burst of commands could
+ * delay replies beyond command_timeout_ms, and a healthy connection would be dropped. */
 #define WINDOW_MIN 16
 #define WINDOW_INITIAL 64
 #define WINDOW_MAX 512
@@ -159,8 +159,9 @@ static void send_queued(struct pawli_pipeline *pipeline, bool with_batches)
         size_t batch_max = pipeline->conn.is_direct ? BATCH_MAX : 1;
 
         while (pipeline->n_in_flight < limit && !pawli_list_empty(queue)) {
-            /* A call that waits for its batch also holds back all lower priorities. Otherwise an
-             * acquire would overtake a release, and find the client's own lock busy. */
+            /* While a call stays queued so that its batch can grow, send nothing of a lower
+             * priority. Otherwise an acquire could overtake a release, and find the client's own
+             * lock busy. */
             if (!with_batches && call_of(queue->next)->batch_key != 0)
                 return;
             send_batch(pipeline, queue, MIN(limit - pipeline->n_in_flight, batch_max));

@@ -14,7 +14,8 @@
 #include "util/buf.h"
 #include "util/printable.h"
 
-#define HEADER_MAX (PAWLI_DECIMAL_SIZE + 2) /* type byte, number, CR, LF */
+/* The longest RESP header line: a type byte, a number, CR and LF. */
+#define HEADER_MAX (PAWLI_DECIMAL_SIZE + 2)
 
 /* Limits on a single reply, so that a faulty server cannot exhaust the client's memory. The replies
  * of pawl's scripts stay below 100 kB. */

@@ -168,9 +168,9 @@ static int on_write_reply(struct pawli_barrier *barrier, const redisReply *reply
 
     barrier->step = PAWLI_BARRIER_WAIT;
     barrier->has_enough_replicas = acknowledged_offset >= 0;
-    /* If the replication ID has changed since the commands' connection was opened, the server may
-     * have been a replica meanwhile and have discarded the batch's writes. Acknowledgements would
-     * then prove nothing. */
+    /* If the replication ID has changed since the command pipeline connected, the server may have
+     * been a replica in between, and may have discarded the waiting requests' writes.
+     * Acknowledgements would then prove nothing, so fail the requests and reconnect. */
     if (replid[0] == '\0' || strcmp(replid, barrier->replid) != 0) {
         reconnect_commands(barrier);
         return 0;

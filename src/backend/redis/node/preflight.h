@@ -24,7 +24,8 @@ struct pawli_preflight {
     /* The recovery period that clients have stored on this server, or 0. */
     int64_t recovery_period_ms;
     /* This server process wrote the recovery marker, the key by which pawl detects data loss. False
-     * if the marker is missing, or came from a snapshot or from another primary. */
+     * if the marker is missing, or came from a snapshot or from another primary. Always true if
+     * run_id is unknown. */
     bool wrote_marker;
     int64_t marker_epoch; /* the configuration epoch stored in the recovery marker, or -1 */
     bool was_promoted;    /* this server process was a replica before it became the primary */

@@ -212,8 +212,9 @@ static void on_probe_state(struct pawli_conn *conn, int code)
 {
     struct probe *probe = PAWLI_CONTAINER(conn, struct probe, conn);
 
-    /* A primary that closes this connection, or rejects the login, may still serve other clients.
-     * So it stops counting as a primary only when a new connection fails for another reason. */
+    /* A primary that closes the probe's connection, or rejects its login, may still grant locks to
+     * other clients. So the server stops counting as a primary only when a new connection attempt
+     * fails, and for a reason other than authentication. */
     if (code < 0 && conn->dialer.error != 0 && conn->dialer.error != PAWL_EAUTH)
         probe->primary = false;
     probe->pending &= code == 0;

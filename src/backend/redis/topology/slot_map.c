@@ -224,7 +224,9 @@ static bool is_same_cluster(const struct pawli_slot_map *known, const struct paw
     return n_shared >= n_needed || known->n_ids == 0;
 }
 
-/* model: trust/member */
+/* A node of another cluster must be rejected, because it would grant locks that are held in this
+ * one.
+ * model: trust/member */
 int pawli_slot_reader_check_member(const struct pawli_slot_reader *reader, struct pawli_conn *conn,
                                    const redisReply *slots)
 {

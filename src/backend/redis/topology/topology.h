@@ -70,8 +70,9 @@ struct pawli_topology_ops {
     void (*refresh)(struct pawli_topology *topology, struct pawli_refresh *refresh);
 };
 
-/* Creates a topology without network I/O and takes its parameters from @url, which is valid only
- * during the call. @env must outlive the topology. See open in backend.h. */
+/* Creates a topology, without network I/O, from the parameters in @url. @url is valid only during
+ * the call, but @env must outlive the topology. The rules for a backend's open() in backend.h
+ * apply. */
 typedef int pawli_topology_open_fn(struct pawli_url *url, const struct pawli_store_env *env,
                                    const struct pawli_node_events *events,
                                    struct pawli_topology **ret_topology);
