@@ -1,6 +1,6 @@
-"""A PEP 517 backend that packs the package, together with libpawl or its sources.
+"""A PEP 517 build backend. A wheel includes libpawl, and a source distribution its C sources.
 
-It needs no package from an index if Meson and Ninja are installed.
+If Meson and Ninja are installed, the build downloads nothing from a package index.
 """
 
 import base64
@@ -19,7 +19,8 @@ import zipfile
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-# A source distribution has the C sources in a subfolder. In a clone they enclose this folder.
+# The root of the C sources: the subfolder libpawl in a source distribution, or the top of the
+# repository in a git clone.
 SOURCE = HERE / "libpawl" if (HERE / "libpawl").exists() else HERE.parents[1]
 LIBRARY_SOURCES = [
     "LICENSE",
@@ -32,7 +33,8 @@ LIBRARY_SOURCES = [
     "tools/man3.py",
     "tools/slots.py",
 ]
-# Python 3.10 has no TOML parser. The values needed here are plain strings.
+# Read pyproject.toml with a regular expression, because Python 3.10 has no TOML parser. The values
+# needed here are all plain strings.
 PROJECT = dict(
     re.findall(r'^([\w-]+) = "(.*)"$', (HERE / "pyproject.toml").read_text("utf-8"), re.M)
 )
@@ -69,7 +71,7 @@ def metadata(license_expression, license_files, dynamic=()):
         ("Classifier", "Typing :: Typed"),
         ("Description-Content-Type", "text/markdown"),
     ]
-    # The release workflow knows where the project is hosted.
+    # The repository's URL is not in the sources. The release workflow passes it in this variable.
     if url := os.environ.get("PAWL_SOURCE_URL"):
         fields.append(("Project-URL", f"Source, {url}"))
     header = "".join(f"{name}: {value}\n" for name, value in fields)
@@ -77,7 +79,10 @@ def metadata(license_expression, license_files, dynamic=()):
 
 
 def write_wheel(folder, platform, library_name, library, license_expression, licenses):
-    """Return the wheel's file name. `licenses` maps file names to the licenses of bundled code."""
+    """Write a wheel with the package and the given libpawl, and return its file name.
+
+    `licenses` maps file names to the license texts of the third-party code in that library.
+    """
     info, tag = f"{STEM}.dist-info", f"py3-none-{platform}"
     licenses = {"LICENSE": (SOURCE / "LICENSE").read_bytes(), **licenses}
     files = {
@@ -107,7 +112,8 @@ def build_library(build):
     if sys.platform != "linux":
         raise SystemExit("pip can compile libpawl only on Linux. Install a wheel from ./dev dist.")
     env = dict(os.environ)
-    # pip's isolation would hide the modules of a Meson that pip did not install.
+    # pip isolates the build through PYTHONPATH, which hides the modules of a system-wide Meson. If
+    # Meson fails to start, run it without that variable.
     if subprocess.run(["meson", "--version"], capture_output=True, check=False).returncode != 0:
         env.pop("PYTHONPATH", None)
     if (
@@ -133,7 +139,10 @@ def get_requires_for_build_wheel(config_settings=None):
 
 
 def build_wheel(wheel_directory, config_settings=None, metadata_directory=None):
-    """The wheel is only for this system, because it uses the system's shared libraries."""
+    """Compile libpawl and build a wheel with it.
+
+    The wheel is not portable, because libpawl links to this system's shared libraries.
+    """
     with tempfile.TemporaryDirectory() as build:
         return write_wheel(
             wheel_directory,

@@ -1,7 +1,8 @@
-"""The holds that one transaction of Django depends on.
+"""Ties locks to a Django transaction, to check them before the commit and release them after it.
 
-Django has a hook only for a successful commit, and drops it with a savepoint. So pawl wraps the
-three methods of the connection that can end a transaction, until one of them has done so.
+Django's on_commit() is not enough: it runs only after a successful commit, and a rollback to a
+savepoint discards it. So pawl wraps commit(), rollback() and close() of the database connection
+until one of them has ended the transaction.
 """
 
 import contextlib
@@ -18,12 +19,14 @@ _ATTRIBUTE = "_pawl_transaction"
 
 
 class Transaction:
-    """Like its connection, it belongs to one thread.
+    """The locks of one open Django transaction. Like its connection, it belongs to one thread.
 
     Attributes:
-        holds: If one of them is known to be lost, the commit becomes a rollback.
-        at_end: Closed after the commit or rollback.
-        owner: The default for locks that last until then, so that their names can overlap.
+        holds: The locks that the transaction relies on. If one of them is known to be lost at the
+            commit, the transaction is rolled back instead.
+        at_end: Callbacks that run after the commit or rollback, such as releases.
+        owner: The default owner for acquire_for_transaction(). With one owner, calls whose names
+            overlap re-enter instead of waiting for each other.
     """
 
     def __init__(self, connection: Any) -> None:
@@ -39,11 +42,16 @@ class Transaction:
 
     @property
     def is_open_on_another_thread(self) -> bool:
-        """If so, the caller has a connection of its own, and does not see this one's writes."""
+        """Whether the transaction is still open, and belongs to another thread than the caller's.
+
+        The caller then uses a different database connection, and cannot see the transaction's
+        uncommitted writes.
+        """
         is_open = vars(self._connection).get(_ATTRIBUTE) is self
         return is_open and self._thread != threading.get_ident()
 
     def _override(self, name: str, value: object) -> None:
+        """Set an attribute of the connection until the transaction ends."""
         attributes = vars(self._connection)
         if name in attributes:
             self.at_end.callback(attributes.update, {name: attributes[name]})
@@ -55,7 +63,8 @@ class Transaction:
         try:
             check_unreleased(self.holds)
         except LockLost:
-            self._roll_back()  # atomic() does that only after a DatabaseError
+            # Roll back here, because atomic() does so only if commit() raises a DatabaseError.
+            self._roll_back()
             raise
         self._end_with(commit)
 
@@ -63,14 +72,15 @@ class Transaction:
         try:
             self._connection.rollback()
         except Exception:
-            self._connection.close()  # the database then rolls back
+            self._connection.close()  # a disconnect makes the database roll back
             raise
 
     def _end_with(self, method: Callable[[], None]) -> None:
         try:
             method()
         finally:
-            # Inside atomic(), Django refuses a commit or rollback, and the transaction goes on.
+            # Release the locks only if the transaction has really ended. Inside atomic(), Django
+            # refuses a call of commit() or rollback(), and the transaction continues.
             if not self._connection.in_atomic_block or self._connection.closed_in_transaction:
                 self.at_end.close()
 

@@ -1,12 +1,14 @@
-"""`with` and `async with`: which hold a block owns, and which blocks enclose the caller.
+"""Implements `with` and `async with` for locks, and tracks which blocks enclose the caller.
 
-Threads and tasks can share one Lock, so __exit__ must know which block is ending. The calling
-thread does not identify the block: FastAPI, for example, leaves a block on another thread. But a
-`with` statement looks up __exit__ just before it calls __enter__, and so does ExitStack. __exit__
-is therefore a descriptor. Each lookup returns a function for a new Block, which __enter__ claims.
+Threads and tasks can share one Lock, so __exit__ must know which `with` block is ending. The
+calling thread does not identify the block: FastAPI, for example, leaves a block on another thread.
+But a `with` statement looks up __exit__ just before it calls __enter__, and so does ExitStack.
+__exit__ is therefore a descriptor. Each lookup creates a new Block, and returns an exit function
+that is bound to it. The __enter__ that follows on the same thread takes that Block.
 
-This also covers a signal whose handler raises before the first line of __exit__. The statement then
-drops the function, and a weak reference to that function releases the hold.
+This also prevents a leaked lock if a signal handler raises before the first line of __exit__. The
+`with` statement then drops the exit function, and the callback of a weak reference to that function
+releases the lock.
 """
 
 from __future__ import annotations
@@ -36,12 +38,18 @@ _last_lookup = threading.local()
 
 def current_task() -> object:
     """The running asyncio task, or else the id of the running thread or greenlet."""
-    loop = asyncio._get_running_loop()  # exported; avoids the cost of an exception without a loop
+    # Despite its underscore, asyncio exports this function. If no loop is running, it returns None,
+    # which is cheaper than the exception of get_running_loop().
+    loop = asyncio._get_running_loop()
     return (loop and asyncio.current_task(loop)) or threading.get_ident()
 
 
 def enclosing_blocks() -> Iterator[Block]:
-    """Innermost first. A task or thread that has outlived its creator's block still sees it."""
+    """Yield the `with` blocks of locks that enclose the caller, innermost first.
+
+    A task or thread that has inherited the context of a block still gets that block after it has
+    ended.
+    """
     block, task = innermost.get(), current_task()
     while block:
         if block.is_open or block.task != task:
@@ -50,17 +58,21 @@ def enclosing_blocks() -> Iterator[Block]:
 
 
 class Block:
-    """One execution of a `with` statement."""
+    """One execution of a `with` statement on a lock, and the hold that it must release."""
 
-    hold: Hold  # set before anything is acquired
+    # Set before the acquire starts, so that abandon() can clean up after an interruption at any
+    # point.
+    hold: Hold
     task: object
     outer: Block | None
-    _request_scope: RequestScope | None = None  # takes over the hold when the block ends
+    # The web request that keeps the lock after the block has ended, if any.
+    _request_scope: RequestScope | None = None
     _earlier_cancels = 0
     _has_canceled = False
 
     def __init__(self, manager: BlockManager[Any] | None) -> None:
-        self.manager = manager  # the object that may claim this block
+        # The Lock or Handle whose __enter__ may take this block. None if that is not known.
+        self.manager = manager
         self.is_open = False
 
     def begin(self) -> None:
@@ -70,6 +82,7 @@ class Block:
         self.enclose_caller()
 
     def enclose_caller(self) -> None:
+        """Make this the caller's innermost block, so that nested acquires re-enter its lock."""
         self.task = current_task()
         self.outer = innermost.get() and next(enclosing_blocks(), None)
         self.is_open = True
@@ -85,9 +98,10 @@ class Block:
             self._has_canceled = self.task.cancel()
 
     def _withdraw_cancel(self) -> bool:
-        """Return whether this block, and nobody else, has canceled the task.
+        """Undo this block's cancellation of the task. Return whether it was the only one.
 
-        Python 3.10 cannot detect another cancellation that arrives at the same time.
+        If so, the CancelledError came from the lost lock, and can be replaced by LockLost. Python
+        3.10 cannot detect another cancellation that arrives at the same time.
         """
         if sys.version_info >= (3, 11) and self._has_canceled:
             assert isinstance(self.task, asyncio.Task)
@@ -102,7 +116,8 @@ class Block:
     def leave(self, error: BaseException | None) -> None:
         self._end()
         try:
-            # The garbage collector closes generators on any thread or greenlet, which must not wait.
+            # If a generator is being closed, release in the background. The garbage collector can
+            # close it on any thread or greenlet, which must not block on the store.
             if isinstance(error, GeneratorExit):
                 self.hold._abandon()
             elif not (self._request_scope and self._request_scope.keep(self.hold)):
@@ -112,10 +127,15 @@ class Block:
                 raise
 
     def leave_async(self, error: BaseException | None) -> Coroutine[Any, Any, None]:
-        """Starts the release at once, because a signal can keep the coroutine from running."""
+        """End an `async with` block, and return a coroutine that waits for the release.
+
+        The release starts here, not in the coroutine. An exception from a signal handler could keep
+        the coroutine from ever running, and the lock would leak.
+        """
         self._end()
         released = None
-        if isinstance(error, GeneratorExit):  # a coroutine that is being closed must not suspend
+        # A coroutine that is being closed must not await anything, so release in the background.
+        if isinstance(error, GeneratorExit):
             self.hold._abandon()
         elif not (self._request_scope and self._request_scope.keep(self.hold)):
             released = self.hold._start_release()
@@ -131,14 +151,17 @@ class Block:
         return finish()
 
     def abandon(self, _: object = None) -> None:
-        """End the block, releasing its hold in the background. Can be repeated."""
+        """End the block, and release its lock in the background. Repeating the call is safe."""
         self.is_open, self.manager = False, None
         if hasattr(self, "hold"):
             self.hold._abandon()
 
 
 class TransactionBlock(Block):
-    """The rest of a transaction. It lends its hold as a `with` statement does."""
+    """A block that lasts from acquire_for_transaction() to the end of the Django transaction.
+
+    Later acquires re-enter its lock, as they would inside a `with` statement.
+    """
 
     def end(self) -> None:
         with logging_late_loss():
@@ -146,17 +169,21 @@ class TransactionBlock(Block):
 
 
 class _Exit:
-    """The descriptor for __exit__ and __aexit__."""
+    """The descriptor for __exit__ and __aexit__. Each lookup binds a function to a new Block."""
 
     def __init__(self, leave: Callable[[Block, BaseException | None], Any]) -> None:
         self._leave = leave
 
     def __get__(self, manager: BlockManager[Any] | None, _: object = None) -> Callable[..., Any]:
         block = Block(manager)
-        # Only the function owns the guard. When both are garbage in a generator's frame, Python
-        # therefore skips the guard, and closes the generator as usual.
+        # The guard is a weak reference whose callback releases the lock if the exit function is
+        # dropped without being called. Only that function refers to the guard. So if both are
+        # garbage in a suspended generator, Python skips the callback, and closes the generator as
+        # usual.
         guard: list[object] = []
-        if manager is None:  # ExitStack, which may drop the function on purpose: see pop_all()
+        # ExitStack looks up __exit__ on the class. It gets no guard, because after pop_all() it may
+        # drop the exit function on purpose, to keep the lock.
+        if manager is None:
             function = functools.partial(self._exit, guard, block)
             _last_lookup.on_class = (block, weakref.ref(function), id(sys._getframe(1)))
         else:
@@ -187,16 +214,20 @@ class _Exit:
 
 
 def _was_looked_up_by(block: Block, caller: FrameType) -> bool:
-    """A lookup on the class does not name the object, so only the same caller may claim it."""
+    """Return whether `caller` created the block by looking up __exit__ on the class.
+
+    ExitStack does that. Such a lookup does not say which Lock it is for, so the block may only go
+    to an __enter__ that is called from the same stack frame.
+    """
     looked_up, function, frame_id = vars(_last_lookup).pop("on_class", (None, None, None))
     return bool(looked_up is block and function() and frame_id == id(caller))
 
 
 class BlockManager(native.Unpicklable, Generic[_Handle]):
-    """Base class of Lock and Handle."""
+    """The base class that makes Lock and Handle usable with `with` and `async with`."""
 
     def _acquire_for(self, block: Block) -> _Handle:
-        """Set block.hold, and return it when it is held."""
+        """Store the block's handle in block.hold, and return it once the lock is acquired."""
         raise NotImplementedError
 
     async def _acquire_for_async(self, block: Block) -> _Handle:
@@ -206,11 +237,13 @@ class BlockManager(native.Unpicklable, Generic[_Handle]):
         raise UsageError("__exit__ was called without __enter__")
 
     def _take_block(self) -> Block:
+        """Return the Block that the preceding lookup of __exit__ created, or else a new one."""
         last: Block | None = getattr(_last_lookup, "block", None)
         _last_lookup.block = None
         if last and (last.manager is self or _was_looked_up_by(last, sys._getframe(2))):
             return last
-        # After a direct call of __enter__, __exit__ can find its block only if there is just one.
+        # __enter__ was called directly, without a lookup of __exit__. Store the block on this
+        # object, where __exit__ will find it. That works for only one such block at a time.
         block = Block(self)
         first: Block = vars(self).setdefault("_direct_block", block)
         if first is not block:

@@ -36,12 +36,12 @@ class Client(native.Unpicklable):
     Args:
         url: The store's address, such as "redis://localhost", or "memory://" for tests. Connection
             settings are its parameters: see docs/urls.md.
-        wait: The default for lock().
-        lease: The default for lock(): 30 seconds, or max_hold if that is shorter.
-        max_hold: The default for lock(): 180 seconds, or lease if that is longer.
-        grace: The default for lock(): 5 seconds.
+        wait: The default wait timeout of lock().
+        lease: The default lease of lock(): 30 seconds, or max_hold if that is shorter.
+        max_hold: The default maximum hold time of lock(): 180 seconds, or lease if that is longer.
+        grace: The default grace period of lock(): 5 seconds.
         prefix: Prepended to every lock name. Clients that share locks need the same prefix.
-        name: Shown to operators. Default: the program's name.
+        name: The client's name, which operators see. Default: the program's name.
         username: Overrides the user in the URL.
         password: Overrides the password in the URL.
         credentials: Returns a short-lived password, as a str or as Credentials. pawl calls it on
@@ -100,20 +100,25 @@ class Client(native.Unpicklable):
                 decorator, a str is a template such as "order:{order_id}", and a function computes
                 one or more names from the call's arguments. Duplicates count once, and there can
                 be 256 different names.
-            wait: The wait timeout. 0 tries once, and None waits forever. Default: 5 seconds, or 0
-                with min_hold.
-            lease: How long the lock outlives a crash: 0.1 to 3600 seconds. Default: 30.
-            max_hold: When the work must stop. None means no limit. Default: 180 seconds.
-            grace: The time from max_hold to the forced release, capped at a third of the lease.
-                Default: 5 seconds.
+            wait: How long to wait for a busy lock. 0 tries once, and None waits forever. Default:
+                5 seconds, or 0 with min_hold. Every acquire makes one full attempt, so even with
+                a short wait, a call can take 8.5 seconds if the store does not reply.
+            lease: The lock's time to live, which is renewed automatically. If the holder crashes,
+                the lock becomes free within this time. 0.1 to 3600 seconds. Default: 30.
+            max_hold: The maximum hold time. After it, the lock counts as lost, and the work must
+                stop. None means no limit. Default: 180 seconds.
+            grace: The time that the work gets to stop after max_hold, before the lock is released
+                by force. It is capped at a third of the lease. Default: 5 seconds.
             min_hold: The lock stays taken for this long after the grant, even if it is released.
-            shared: Acquire as a reader.
+            shared: Acquire as a reader: other readers may hold the lock, but no writer.
             limit: Acquire one of this many permits of a semaphore.
-            renew: With False, the lock ends with its lease unless it is extended.
-            owner: Acquire as this owner, and not as that of an enclosing block or owner scope.
+            renew: Whether the lease is renewed automatically. With False, the lock expires with its
+                lease, unless you call Handle.extend().
+            owner: Acquire as this owner, instead of that of an enclosing block or pawl.owner().
             on_lost: Called once, on a new thread, when the lock is lost or reaches max_hold, or
                 the client is closed.
-            cancel_on_loss: At that moment, cancel an `async with` block or coroutine function.
+            cancel_on_loss: Whether those same events cancel an `async with` block or a decorated
+                coroutine function.
 
         Raises:
             UsageError: An option is out of range.
@@ -132,7 +137,8 @@ class Client(native.Unpicklable):
         """
         connection = self._connector.connection()
         deadline = time.monotonic() + TIMEOUT.to_ms(timeout) / 1000
-        while True:  # in short steps, because Ctrl-C cannot end a call of libpawl
+        # Wait in short steps, because Ctrl-C cannot interrupt a call into libpawl.
+        while True:
             step_ms = round(min(max(deadline - time.monotonic(), 0), SIGNAL_CHECK_S) * 1000)
             try:
                 return connection.blocking(
@@ -247,7 +253,7 @@ class Client(native.Unpicklable):
     def _request(
         self, names: tuple[str, ...], function: Callable[..., int], *arguments: object
     ) -> bool:
-        """Return False if the lock or the hold does not exist."""
+        """Call a blocking libpawl function. Return False if the lock or hold does not exist."""
         connection = self._connector.connection()
 
         def request() -> bool:
@@ -261,7 +267,9 @@ class Client(native.Unpicklable):
     def stats(self) -> Stats:
         """Return the client's counters. Does not contact the store."""
         connection, values = self._connector.connection(), native.Stats(ctypes.sizeof(native.Stats))
-        repeated = connection.repeated_tries.copy()  # libpawl counts those as separate acquires
+        # A synchronous acquire may try once before it waits. libpawl counts a failed try as an
+        # acquire of its own, so subtract those.
+        repeated = connection.repeated_tries.copy()
         check(connection.call(native.client_stats, values))
         return Stats(
             **{
@@ -271,10 +279,11 @@ class Client(native.Unpicklable):
         )
 
     def close(self) -> None:
-        """End all waits and disconnect. The interpreter's exit does this too.
+        """Fail all pending acquires and disconnect. This also happens when the interpreter exits.
 
         A lock that is still held is not released, because its work may still be running. It is
-        logged and left to expire with its lease, and its holder is notified of a loss.
+        logged and left to expire with its lease. Its holder is notified of a loss, unless the
+        interpreter is exiting.
         """
         self._connector.close()
 

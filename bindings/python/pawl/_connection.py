@@ -1,4 +1,4 @@
-"""One process's native client, and the thread that delivers its completions."""
+"""Each process's libpawl client, and the dispatch thread that delivers its asynchronous results."""
 
 from __future__ import annotations
 
@@ -27,7 +27,8 @@ from ._errors import MAX_HOLD_ADVICE, UsageError, check, logger
 from ._records import Event
 
 _Result = TypeVar("_Result")
-# Receives the result, and the address of the lock if one was granted.
+# The callback of an asynchronous call. It receives libpawl's result code, and the address of the
+# native lock if one was acquired.
 Completion = Callable[[int, "int | None"], None]
 
 _LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
@@ -36,14 +37,18 @@ _LOG_KINDS = {
     for name, value in vars(native).items()
     if name.startswith("LOG_KIND_")
 }
-SIGNAL_CHECK_S = 0.2  # on Windows, Ctrl-C does not interrupt a wait
+# Blocking waits wake up this often to let Python handle signals. On Windows, Ctrl-C does not
+# interrupt a wait.
+SIGNAL_CHECK_S = 0.2
 _GREEN_POLL_S = 0.05
-_EXIT_TIMEOUT_S = 5  # a credentials callback or a log handler may be stuck
+# How long the interpreter's exit waits for a client to close. Without a limit, a stuck credentials
+# callback or log handler would hang the exit.
+_EXIT_TIMEOUT_S = 5
 _open: set[Connection] = set()
 
 
 class LossListener(Protocol):
-    """What is needed to find the holds of a lock and notify them."""
+    """The members of Hold that are needed to find a lock's holders and notify them of a loss."""
 
     names: tuple[str, ...]
     _pointer: native.LockPointer
@@ -54,14 +59,17 @@ class LossListener(Protocol):
 
 
 class ThreadWaiter:
-    """Lets a thread or greenlet wait for a completion.
+    """Lets a thread or greenlet wait until an asynchronous libpawl call has completed.
 
-    Unlike threading.Event, it has no internal lock that a signal handler could leave locked.
+    threading.Event is not used, because an exception from a signal handler could leave its internal
+    lock locked.
     """
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._is_done = False  # also ends the wait if a signal kills the greenlet that wakes it
+        # wait() polls this flag, so it returns even if a signal kills the greenlet that should
+        # release _pending.
+        self._is_done = False
         self._pending = threading.Lock()
         self._pending.acquire()
 
@@ -75,7 +83,7 @@ class ThreadWaiter:
 
 
 class TaskWaiter:
-    """Lets an asyncio task wait for a completion, by awaiting `future`."""
+    """Lets an asyncio task await `future` until an asynchronous libpawl call has completed."""
 
     def __init__(self) -> None:
         self.future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -94,7 +102,10 @@ def call_in_loop(loop: asyncio.AbstractEventLoop, function: Callable[[], object]
 
 
 class Connection:
-    """Under gevent and eventlet, the dispatch thread is a greenlet."""
+    """A libpawl client, and the dispatch thread that runs its completion callbacks.
+
+    Under gevent and eventlet, the dispatch thread is a greenlet.
+    """
 
     def __init__(
         self,
@@ -103,9 +114,12 @@ class Connection:
         credentials: _credentials.Callback | None,
     ) -> None:
         self.is_green = _green.is_active()
-        self.store_responds = False  # as of the last acquire
+        # Whether the last acquire got a normal reply from the store: granted or busy.
+        self.store_responds = False
         self.ids = itertools.count(1)
-        # Without this reference, `if lock.try_acquire(): work()` would release before the work.
+        # All pending and held handles, by id. The reference keeps the garbage collector from
+        # freeing a handle. Without it, `if lock.try_acquire(): work()` would release the lock
+        # before the work.
         self.handles: dict[int, LossListener] = {}
         self.repeated_tries: collections.Counter[str] = collections.Counter()
         self.on_event = native.EventCallback(self._on_event)
@@ -126,12 +140,15 @@ class Connection:
         self._pointer: native.ClientPointer | None = native.ClientPointer()
         check(native.client_open(url, options, self._pointer))
         self._address = self._pointer.value
-        # A wait may begin with a try only if that overtakes no waiter and costs no extra request.
+        # An acquire is faster if it first tries once on the caller's thread. Allow that only on
+        # stores where a try cannot overtake queued waiters, and needs no more requests than an
+        # acquire that waits.
         needed = native.CAP_FIFO | native.CAP_FAST_TRY
         self.may_try_first = (native.client_capabilities(self._pointer) & needed) == needed
         _open.add(self)
         try:
-            # Not a Thread, whose bookkeeping fails after a late monkey patch or a green fork.
+            # Do not use threading.Thread. Its bookkeeping fails if gevent or eventlet patches
+            # threads later, or if a patched process forks.
             _thread.start_new_thread(self._run, ())
         except RuntimeError:  # out of threads
             self._shut_down()
@@ -140,10 +157,11 @@ class Connection:
     # ---- Calls ----
 
     def call(self, function: Callable[..., int], *arguments: object) -> int:
-        """Call a function that takes the client.
+        """Call a libpawl function with the native client as its first argument.
 
-        The client stays open while its pointer is referenced. No variable may hold the pointer,
-        because a traceback would keep that variable.
+        _shut_down() waits until nothing refers to the client's pointer, so the client stays open
+        during the call. Never store the pointer in a variable: a traceback could keep the variable
+        alive, and block the close.
         """
         result = function(self._pointer, *arguments)
         return native.ECLOSED if result == native.EINVAL and self._pointer is None else result
@@ -189,7 +207,10 @@ class Connection:
     # ---- Callbacks on other threads ----
 
     def run_or_defer(self, function: Callable[[], object]) -> None:
-        """Real threads must not use the locks of greenlets, so they leave that to a greenlet."""
+        """Run a function now, or queue it for the dispatch greenlet under gevent and eventlet.
+
+        The caller may be a real thread, which must not use monkey-patched locks.
+        """
         if self.is_green:
             self._deferred.append(function)
         else:
@@ -209,6 +230,7 @@ class Connection:
         self.run_or_defer(log)
 
     def _supply(self, source: _credentials.CredentialsSource, _: None, target: int) -> None:
+        """Run the application's credentials callback, and pass its result to libpawl."""
         if not self.is_green:
             return _credentials.supply(target, source.fetch())
         fetched: list[_credentials.Values | None] = []
@@ -218,7 +240,11 @@ class Connection:
         _credentials.supply(target, fetched[0] if fetched else None)
 
     def _on_event(self, handle_id: int, _: int, event: int, result: int) -> None:
-        """Always defers: a thread that was started here would inherit a mask of all signals."""
+        """Pass a loss that libpawl reports on its event thread to the dispatch thread.
+
+        The holder is not notified here, because that can start a thread for on_lost. libpawl's
+        threads block all signals, and a thread that they start would inherit that mask.
+        """
         if event in (native.EVENT_EXPIRING, native.EVENT_LOST):
             if handle := self.handles.get(handle_id):
                 self._deferred.append(functools.partial(handle._on_loss, result))
@@ -243,17 +269,20 @@ class Connection:
         with selectors.DefaultSelector() as selector:
             selector.register(native.client_fd(self._address), selectors.EVENT_READ)
             is_ready = False
-            # Unlike a thread, a greenlet also continues in a forked child.
+            # Stop if the pid changes. Unlike a thread, a greenlet keeps running in a forked child,
+            # where the parent's client must not be used.
             while not self._closing and self._pid == os.getpid():
                 try:
                     if is_ready:
                         _green.run_without_signals(lambda: self.call(native.client_dispatch, 0))
-                    while self._deferred:  # each in a greenlet of its own, because it may wait
+                    # Run each deferred function in its own greenlet, because it may block.
+                    while self._deferred:
                         _thread.start_new_thread(self._deferred.popleft(), ())
                     is_ready = bool(selector.select(_GREEN_POLL_S))
                 except (KeyboardInterrupt, SystemExit) as error:
-                    # A signal handler raises in whichever greenlet is running. If this one ended,
-                    # the client would close while the application is still finishing its work.
+                    # A signal handler raises in whichever greenlet is running. Pass the exception
+                    # to the main greenlet and keep dispatching. If this greenlet ended, the client
+                    # would close while the application is still finishing its work.
                     _green.raise_in_application(error)
 
     def _run_deferred(self) -> None:
@@ -261,7 +290,10 @@ class Connection:
             self._deferred.popleft()()
 
     def _shut_down(self) -> None:
-        """End all waits, and leave held locks to expire, because their work may be running."""
+        """Close the native client, and fail all pending calls.
+
+        Held locks are not released but left to expire, because their work may still be running.
+        """
         in_use, self._pointer = weakref.ref(self._pointer), None
         try:
             if self._pid == os.getpid():
@@ -283,7 +315,10 @@ class Connection:
                     handle._on_loss(native.ECLOSED)
 
     def close_soon(self) -> None:
-        """Takes no Python lock, so the garbage collector can call it on any thread."""
+        """Make the dispatch thread close the client, without waiting for it.
+
+        This takes no Python lock, so a finalizer can call it on any thread without a deadlock.
+        """
         self._closing = True
         self.call(native.client_wake)
 
@@ -296,7 +331,10 @@ class Connection:
 
 
 class Connector:
-    """What a client shares with its locks. It opens a Connection in each process that needs one."""
+    """Opens a client's Connection once per process, so that the client also works after fork().
+
+    A Client and all of its locks share one Connector.
+    """
 
     def __init__(
         self,
@@ -319,23 +357,28 @@ class Connector:
                 "or set enable-threads = true in its configuration"
             )
         if hasattr(uwsgi, "worker_id") and uwsgi.worker_id() == 0:
-            # uWSGI's master forks without the GIL. If one of our threads had it at that moment, the
-            # worker would wait for it forever. So only check the URL and the options here.
+            # This is uWSGI's master, which forks its workers without holding the GIL. If one of
+            # pawl's threads had the GIL at that moment, the worker would wait for it forever. So
+            # only validate the URL and the options here, and leave no thread running.
             Connection(url, options, credentials).close()
         else:
             self.connection()
 
     def connection(self) -> Connection:
-        # A connection works neither in a forked child nor after gevent or eventlet patch threads.
+        # Open a new connection after a fork, and after gevent or eventlet has patched threads,
+        # because the old one no longer works. The patch is detected because it replaces the
+        # function _thread.get_ident.
         key = (os.getpid(), _thread.get_ident)
         if key not in self._connections:
             if self._closed:
                 check(native.ECLOSED)
             connection = Connection(self._url, self._options, self._credentials)
             finalizer: Any = weakref.finalize(self, connection.close_soon)
-            finalizer.atexit = False  # an exit must not notify holders
+            # At the interpreter's exit, _close_all() closes the connection instead, without
+            # reporting a loss to the holders.
+            finalizer.atexit = False
             if self._connections.setdefault(key, connection) is not connection:
-                connection.close()  # another thread was faster
+                connection.close()  # another thread has opened a connection first
         return self._connections[key]
 
     def close(self) -> None:

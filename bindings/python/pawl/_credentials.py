@@ -21,7 +21,7 @@ _forking = threading.local()
 
 
 class CredentialsSource:
-    """The callback of one connection."""
+    """Calls the application's credentials callback for one connection."""
 
     def __init__(self, callback: Callback) -> None:
         self._callback = callback
@@ -30,7 +30,7 @@ class CredentialsSource:
         _sources.add(self)
 
     def fetch(self) -> Values | None:
-        """Return None after a failure, which makes libpawl try again."""
+        """Call the callback. If it fails, log that and return None, so that libpawl retries."""
         try:
             with self.running:
                 result = self._callback()
@@ -53,7 +53,11 @@ def supply(target: int, values: Values | None) -> None:
 
 
 def _before_fork() -> None:
-    """A lock that a callback holds during fork(), as token caches do, stays locked in the child."""
+    """Wait for running credentials callbacks, and block new ones until fork() has returned.
+
+    A callback may hold a mutex, as token caches do. If the process forked at that moment, the mutex
+    would stay locked forever in the child.
+    """
     _forking.paused = [
         source
         for source in list(_sources)

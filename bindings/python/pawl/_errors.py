@@ -57,7 +57,7 @@ class UsageError(Error, ValueError):
 class InvalidLockName(UsageError):
     """A name is empty, too long or reserved, or a value for its template is missing or empty.
 
-    Names are usually made of a request's input, so the status blames the client.
+    Its http_status is 400, because lock names are usually built from the input of a request.
     """
 
     http_status = 400
@@ -91,7 +91,7 @@ def _set_details(
 
 
 def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0) -> LockLost:
-    """The exception for a holder. `result` is a key of LOSS_REASONS."""
+    """Create the LockLost exception for a libpawl result, which must be a key of LOSS_REASONS."""
     error = LockLost()
     error.reason = LOSS_REASONS[result]
     message = ""
@@ -105,7 +105,11 @@ def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0) -> LockLost:
 
 
 def error_for(result: int, names: tuple[str, ...] = ()) -> Error:
-    """Call this right after the failed call and on the same thread, which has the detail."""
+    """Create the exception for the result of a failed libpawl call.
+
+    Call this right after the failure and on the same thread, because libpawl's error detail is
+    thread-local, and the next call can overwrite it.
+    """
     if result in LOSS_REASONS and result != native.ECLOSED:
         return loss(result, names)
     has_detail = result != native.ECLOSED

@@ -36,10 +36,11 @@ class _Cursor(Protocol):
 
 
 class _Database:
-    """Hides the differences between the drivers."""
+    """Runs fencing statements on a cursor, and hides the differences between database drivers."""
 
     def __init__(self, cursor: Any, dialect: Dialect | None) -> None:
-        # Its statement would never run, and the row count would be that of an earlier one.
+        # Reject an async cursor. Nothing would await its execute(), so the statement would never
+        # run, and the row count of an earlier statement could make the check pass.
         if inspect.iscoroutinefunction(cursor.execute):
             raise UsageError(
                 f"{type(cursor).__name__} is asynchronous: Fence needs a synchronous cursor"
@@ -59,7 +60,7 @@ class _Database:
         self.dialect = _DIALECTS[name]
 
     def run(self, statement: int, parameters: tuple[object, ...] = ()) -> bool:
-        """Return whether the statement changed or returned a row."""
+        """Run one of libpawl's fencing statements. Return whether it changed or returned a row."""
         sql = native.fence_sql(self.dialect, statement).decode()
         marker = "?" if self.dialect == native.SQL_SQLITE and self._driver != "django" else "%s"
         self._cursor.execute(
@@ -85,11 +86,15 @@ class _Database:
 class Fence:
     """Makes PostgreSQL, MySQL or SQLite reject the writes of a holder that has lost its lock.
 
-    Call claim() before reading, and check() in the transaction that writes. The methods take
-    a cursor of sqlite3, psycopg, PyMySQL, mysqlclient or Django. They do not commit.
+    Call claim() before you read the data. It records the holder's fencing token in the table
+    pawl_fence. Then call check() in the transaction that writes. The check fails if a later holder
+    has claimed the resource in the meantime.
+
+    The methods take a cursor of sqlite3, psycopg, PyMySQL, mysqlclient or Django. They do not
+    commit.
 
     Args:
-        handle: The hold of an exclusive lock.
+        handle: The handle of an exclusive lock.
         resource: The name of the protected data, at most 512 bytes. Default: handle.name. All
             writers of a resource must use the same lock.
         dialect: The database, for a cursor of another driver. MariaDB is "mysql".
@@ -117,26 +122,33 @@ class Fence:
         _Database(cursor, dialect).run(native.SQL_TABLE)
 
     def claim(self, cursor: _Cursor) -> None:
-        """Lock out all earlier holders.
+        """Record this holder's fencing token, so that check() fails for all earlier holders.
+
+        Call it before you read the protected data.
 
         Raises:
-            LockLost: A later holder has claimed already, or the handle has lost its lock.
+            LockLost: A later holder has claimed the resource, or the handle has lost its lock.
         """
         database = _Database(cursor, self._dialect)
         claimed = database.run(native.SQL_CLAIM, self._parameters)
-        if database.dialect == native.SQL_MYSQL:  # its row count does not tell
+        # MySQL's row count does not show whether the claim succeeded, so verify the claim with a
+        # second statement.
+        if database.dialect == native.SQL_MYSQL:
             claimed = database.run(native.SQL_CHECK, self._parameters)
         if not claimed:
             raise self._rejection()
-        # A clean-up may have deleted a later holder's row, so that a stale claim succeeds. The
-        # holder must not then continue with what it read under its first claim.
+        # If a clean-up job has deleted a later holder's row from pawl_fence, even a holder that has
+        # lost its lock can claim again. Check the handle too, or that holder would continue with
+        # data that it read before the loss.
         self._handle.check()
 
     def check(self, cursor: _Cursor) -> None:
-        """Keep the claim until the transaction ends.
+        """Verify that this holder still has the latest claim on the resource.
+
+        Call it in the transaction that writes. It blocks new claims until that transaction ends.
 
         Raises:
-            LockLost: The claim is gone. Roll back.
+            LockLost: This holder does not have the latest claim. Roll back.
             UsageError: The connection is not in a transaction. Not detected with MySQL's drivers.
         """
         database = _Database(cursor, self._dialect)

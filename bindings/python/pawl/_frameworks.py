@@ -1,10 +1,11 @@
-"""Detects blocks whose end would not fit a web framework's commit.
+"""Detects `with` blocks that are unsafe under Django or FastAPI, and extends or refuses them.
 
-This must work where the application has forgotten the middleware, and so never imports it. A
-framework is used only if the application has already loaded it.
+For example, a block in a Django view would release its lock before ATOMIC_REQUESTS commits. The
+checks must also work if the application has forgotten pawl's middleware, so they are not part of
+it. They use a framework only if the application has already imported it.
 """
 
-# Django has type stubs only in some environments.
+# The imports of Django need their "type: ignore" only where its type stubs are not installed.
 # mypy: no-warn-unused-ignores
 import ast
 import functools
@@ -30,9 +31,10 @@ In an `async def`, write `async with` and `await session.commit()`."""
 
 
 def refuse_in_sync_dependency(caller: FrameType) -> None:
-    """Refuse a block that lasts across the `yield` of a synchronous FastAPI dependency.
+    """Raise UsageError if a lock is held across the `yield` of a synchronous FastAPI dependency.
 
-    Its waiters would block all threads of the pool, and the holder needs one to run the endpoint.
+    Such dependencies run in a thread pool. Requests that wait for the lock could block all of its
+    threads, while the holder needs one to run its endpoint.
     """
     if "fastapi" not in sys.modules or not (frames := _frames_of_sync_dependency(caller)):
         return
@@ -44,7 +46,11 @@ def refuse_in_sync_dependency(caller: FrameType) -> None:
 
 
 def _frames_of_sync_dependency(frame: FrameType | None) -> list[FrameType]:
-    """FastAPI wraps the generator with contextlib, and enters that on a worker thread of AnyIO."""
+    """Return the calling generator frames if they are a synchronous FastAPI dependency, else [].
+
+    Such a dependency is recognized by its call stack: FastAPI wraps the generator with contextlib,
+    and enters it on a worker thread of AnyIO.
+    """
     generators, is_wrapped = [], False
     while frame:
         package = frame.f_globals.get("__name__", "").partition(".")[0]
@@ -58,7 +64,10 @@ def _frames_of_sync_dependency(frame: FrameType | None) -> list[FrameType]:
 
 @functools.cache
 def _ends_before_yield(filename: str, line: int) -> bool:
-    """Whether the line is in a `with` statement that has no `yield`. False without the source."""
+    """Return whether the line is in a `with` statement that contains no `yield`.
+
+    The result is False if the source file is not available.
+    """
     return any(
         isinstance(node, ast.With)
         and node.lineno <= line <= (node.end_lineno or 0)
@@ -68,7 +77,10 @@ def _ends_before_yield(filename: str, line: int) -> bool:
 
 
 def scope_that_keeps(hold: Hold) -> RequestScope | None:
-    """Return the request that must keep a block's hold after the block, if any.
+    """Return the web request that must keep this lock after its `with` block has ended, if any.
+
+    This applies to a decorated Django view, and to an exclusive lock under ATOMIC_REQUESTS, where
+    the commit comes after the view has returned.
 
     Raises:
         UsageError: The hold would end before the commit of ATOMIC_REQUESTS.
@@ -78,12 +90,13 @@ def scope_that_keeps(hold: Hold) -> RequestScope | None:
     if "django.db" not in sys.modules or hold._settings.options.mode != native.MODE_EXCLUSIVE:
         return None
     if set(hold.names) <= {name for outer in hold._reentered for name in outer.names}:
-        return None  # the outer holds last long enough
+        # This is only a re-entry. The outer holds keep all of its names locked after the block.
+        return None
     return _scope_of_atomic_request(hold.names)
 
 
 def check_before_commit(hold: Hold, request: RequestScope) -> None:
-    """Make Django's open transactions roll back if a hold is lost after its block has ended."""
+    """Make Django's open transactions check this lock at commit, and roll back if it is lost."""
     if "django.db" in sys.modules and sys.modules["django.conf"].settings.configured:
         connections = sys.modules["django.db"].connections.all()
         for transaction in filter(None, map(open_transaction, connections)):
@@ -93,7 +106,11 @@ def check_before_commit(hold: Hold, request: RequestScope) -> None:
 
 
 def _scope_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:
-    """Outside a request, as in a view's test, there is none."""
+    """Return the current request if a database with ATOMIC_REQUESTS is in a transaction.
+
+    The result is None outside a request, as when a test calls a view directly. Raises UsageError if
+    pawl's middleware, which would keep the lock until the commit, is not installed.
+    """
     from django.conf import settings  # type: ignore
     from django.db import connections  # type: ignore
     from django.utils.module_loading import import_string  # type: ignore

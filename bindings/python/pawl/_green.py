@@ -15,7 +15,10 @@ _POLL_S = 0.002
 
 
 def _find_patches() -> tuple[set[str], Callable[[str, str], Any]]:
-    """The relevant modules that are patched, and the function behind original()."""
+    """Return which of the modules that pawl needs are monkey-patched by gevent or eventlet.
+
+    The second result is a function that looks up the unpatched version of a module's member.
+    """
     modules = ("thread", "time", "select", "socket")
     if monkey := sys.modules.get("gevent.monkey"):
         if patched := {
@@ -32,13 +35,17 @@ def _find_patches() -> tuple[set[str], Callable[[str, str], Any]]:
 
 
 def original(module: str, name: str) -> Any:
-    """A function of the standard library, as it was before the patch."""
+    """Return a function of the standard library as it was before monkey patching."""
     _, get_original = _find_patches()
     return get_original(module, name)
 
 
 def is_active() -> bool:
-    """Whether threads are greenlets. Raises UsageError if a wait could not yield."""
+    """Return whether gevent or eventlet has replaced threads with greenlets.
+
+    Raises UsageError if only some of the required modules are patched, because waiting for a lock
+    would then block all greenlets.
+    """
     patched, _ = _find_patches()
     if patched and (missing := {"thread", "time", "select"} - patched):
         raise UsageError(
@@ -51,7 +58,7 @@ def is_active() -> bool:
 def run_in_thread(function: Callable[[], _Result]) -> _Result:
     """Run a blocking function on a real thread, and let other greenlets run meanwhile.
 
-    The libraries' own thread pools are not used, because eventlet's hangs after a fork.
+    The thread pools of gevent and eventlet are not used, because eventlet's hangs after a fork.
     """
     results: list[_Result] = []
     errors: list[BaseException] = []
@@ -71,10 +78,11 @@ def run_in_thread(function: Callable[[], _Result]) -> _Result:
 
 
 def run_without_signals(function: Callable[[], object]) -> None:
-    """Run a short function on a real thread. No greenlet runs meanwhile.
+    """Run a short function on a real thread, where no signal handler can interrupt it.
 
-    Python runs signal handlers on the main thread. If one raises in a callback of libpawl, ctypes
-    discards the exception, and the callback does not finish.
+    Python runs signal handlers on the main thread. If one raises inside a callback from libpawl,
+    ctypes discards the exception, and the callback does not finish. All greenlets are blocked until
+    the function returns.
     """
     running = original("_thread", "allocate_lock")()
     running.acquire()
@@ -90,7 +98,10 @@ def run_without_signals(function: Callable[[], object]) -> None:
 
 
 def raise_in_application(error: KeyboardInterrupt | SystemExit) -> None:
-    """Both libraries pass these exceptions to the main greenlet if they end another one."""
+    """Raise KeyboardInterrupt or SystemExit in the application's main greenlet.
+
+    It is raised in a new greenlet, from which gevent and eventlet forward it to the main one.
+    """
 
     def fail() -> None:
         raise error

@@ -1,4 +1,4 @@
-"""Handle: what an application can do with a hold."""
+"""Handle, the public interface of an acquired lock, and current_handle()."""
 
 from __future__ import annotations
 
@@ -18,10 +18,10 @@ from ._options import LEASE, Duration
 
 
 class Handle(Hold, BlockManager["Handle"]):
-    """One hold on a lock. Thread-safe.
+    """An acquired lock. Thread-safe.
 
-    `with handle:` and `async with handle:` work like the same statements on a Lock. Garbage
-    collection does not release a handle.
+    Release it with release(), or use `with handle:` or `async with handle:`, which work like the
+    same statements on a Lock. Garbage collection does not release a handle.
 
     Attributes:
         names: The names of the lock.
@@ -29,17 +29,24 @@ class Handle(Hold, BlockManager["Handle"]):
 
     @property
     def name(self) -> str:
-        """The lock's name. For a multi-key lock, the first in bytewise order, as for `token`."""
+        """The lock's name.
+
+        For a multi-key lock, it is the first name in bytewise order, to which `token` belongs.
+        """
         return to_text(native.lock_name(self._pointer))
 
     @property
     def token(self) -> int:
-        """The fencing token. Every new grant has a larger one; re-entry keeps it."""
+        """The fencing token: a number that increases each time the lock is granted.
+
+        A database can use it to reject the writes of an earlier holder. A re-entry has the same
+        token as the outer acquire.
+        """
         return int(native.lock_token(self._pointer))
 
     @property
     def hold_count(self) -> int:
-        """How many times the owner holds the lock."""
+        """How many times the owner holds the lock: 1, plus 1 for each open re-entry."""
         return int(native.lock_hold_count(self._pointer))
 
     @property
@@ -56,32 +63,36 @@ class Handle(Hold, BlockManager["Handle"]):
 
     @property
     def held(self) -> bool:
-        """Whether the work may continue right now. Does not contact the store."""
+        """Whether the lock is still safely held. Does not contact the store."""
         return not self._losses and native.lock_check(self._pointer) == native.OK
 
     def check(self) -> None:
-        """Raise an exception unless the work may continue. Does not contact the store.
+        """Raise an exception unless the lock is still safely held. Does not contact the store.
 
         Raises:
             LockLost: The lock is lost or released, or its maximum hold time is reached.
-            StoreError: The lock may have ended early, as in a clock jump, and is being confirmed.
+            StoreError: The lock may have expired early, for example after a clock jump, and the
+                store has not yet confirmed that it is still held.
         """
         self._raise_if_lost()
         self._raise_unless_ok(native.lock_check(self._pointer))
 
     def assert_held(self, cursor: object) -> None:
-        """Make a transaction check a lock that is stored in the same PostgreSQL database.
+        """Check inside a PostgreSQL transaction that the lock is still held.
 
-        If the check passes, the lock passes to nobody else until the transaction ends, even if this
-        process is paused. Call it at any point before the commit, and again after a rollback to an
-        earlier savepoint. It covers every name of the lock. Other errors of the database, such as
-        SQLSTATE 40001, pass through. With another store or database, use Fence.
+        The lock must be stored in the same database. With another store or database, use Fence. If
+        the check succeeds, nobody else can get the lock until the transaction ends, even if this
+        process is paused.
+
+        Call it at any point before the commit, and again after a rollback to an earlier savepoint.
+        It covers every name of the lock. Other database errors, such as SQLSTATE 40001, pass
+        through.
 
         Args:
             cursor: A cursor of psycopg or Django, or a Connection of SQLAlchemy.
 
         Raises:
-            LockLost: The work must stop. Roll back.
+            LockLost: The lock is lost or has reached its maximum hold time. Roll back.
             UsageError: There is no open transaction, or its database is not the lock's store.
         """
         with self._asserting() as sql:
@@ -95,8 +106,9 @@ class Handle(Hold, BlockManager["Handle"]):
     @contextlib.contextmanager
     def _asserting(self) -> Iterator[str]:
         sql = _transaction.assert_sql(self._pointer, self.names)
-        # After the maximum hold time, the grant still exists for a while. The work must fail now,
-        # not after its commit.
+        # After the maximum hold time, the lock stays in the database for a grace period, so the SQL
+        # check would pass. Raise now. Otherwise the work would commit, and only then be reported as
+        # failed.
         self._raise_if_lost()
         if (result := native.lock_check(self._pointer)) != native.EUNCONFIRMED:
             self._raise_unless_ok(result)
@@ -137,7 +149,10 @@ class Handle(Hold, BlockManager["Handle"]):
         return self
 
     def _block_without_enter(self) -> Block:
-        """For ExitStack.push(handle)."""
+        """Return a block that lets __exit__ release this handle without a call of __enter__.
+
+        ExitStack.push(handle) uses a handle that way.
+        """
         block = Block(self)
         block.hold = self
         return block
@@ -148,7 +163,10 @@ class Handle(Hold, BlockManager["Handle"]):
             request.add(self)
 
     def _detach(self) -> str:
-        """Only for a handle that no other thread knows, because this frees the pointer."""
+        """Give up the handle without releasing its lock. Return the text for release_detached().
+
+        This frees the native lock, so no other thread may be using the handle.
+        """
         text = ctypes.create_string_buffer(native.DETACHED_SIZE)
         address, self._pointer.value = self._pointer.value, None
         try:
@@ -166,10 +184,10 @@ class Handle(Hold, BlockManager["Handle"]):
 
 
 def current_handle() -> Handle:
-    """Return the handle of the innermost `with` block or decorated function.
+    """Return the handle of the innermost `with` block or decorated function that holds a lock.
 
-    Tasks and asyncio.to_thread() calls that were started there get that handle too, even after its
-    release.
+    Tasks and asyncio.to_thread() calls that were started inside it get the same handle, even after
+    the lock has been released.
 
     Raises:
         UsageError: The caller is not inside one.

@@ -1,4 +1,4 @@
-"""Hold: one hold on a lock, from the start of its acquire to its release."""
+"""Hold: the state of one acquire of a lock, from the request to the release."""
 
 from __future__ import annotations
 
@@ -30,25 +30,31 @@ from ._owner import Owner
 from ._records import Event, EventKind
 
 _Argument = TypeVar("_Argument")
-_TRY_TIMEOUT_MS = 5000  # the longest that a single try takes with the default timeouts
+# An acquire with a shorter wait timeout than this skips the first try on the caller's thread. If
+# the store has just failed, that try alone takes several seconds.
+_TRY_TIMEOUT_MS = 5000
 _NO_CALLBACK = native.DoneCallback(0)
 
 
 class Settings(NamedTuple):
     """The arguments of Client.lock(), other than the names."""
 
-    connector: Connector  # a hold keeps it from being garbage-collected and closed
+    # This reference keeps the connection open while a lock is held, even if the Client is
+    # garbage-collected.
+    connector: Connector
     options: native.LockOptions
     owner: Owner | None
     on_lost: Callable[[LockLost], object] | None
     cancel_on_loss: bool
-    guards_endpoint: bool = False  # True for one call of a decorated web endpoint
+    # True if the lock decorates a web endpoint, and must be kept until the current request ends.
+    guards_endpoint: bool = False
 
 
 class Hold:
-    """Acquire, release and loss. It knows neither blocks nor requests.
+    """Acquires and releases one native lock, and tracks its loss.
 
-    Applications see its subclass Handle, so members for the package start with an underscore.
+    It knows nothing of `with` blocks or web requests. Applications see its subclass Handle, so
+    members that other modules of this package use also start with an underscore.
     """
 
     _reentered: Sequence[Hold] = ()  # the enclosing holds that this one re-enters
@@ -63,11 +69,15 @@ class Hold:
         self._id = next(self._connection.ids)
         self._pointer: native.LockPointer = native.LockPointer()
         self._released: bool = False  # the caller no longer wants the lock
-        self._release_sent = False  # libpawl knows that
-        self._losses: list[LockLost] = []  # appending is atomic, and the first entry counts
+        # True once the release, or the cancellation of the acquire, has been passed to libpawl.
+        self._release_sent = False
+        # Several threads can detect a loss. They append to this list, which is atomic, and the
+        # first entry is the one that is reported.
+        self._losses: list[LockLost] = []
         has_observer = settings.connector.observer is not None
         self._is_observed = has_observer or logger.isEnabledFor(logging.DEBUG)
-        # A synchronous block cannot be canceled, and checks the lock itself when it ends.
+        # Subscribe to libpawl's loss events only if something reacts to them. A plain synchronous
+        # `with` block does not: it cannot be canceled, and it checks the lock when it ends.
         self._needs_events = not is_sync_block or self._is_observed or settings.on_lost is not None
         self._started_at = time.monotonic()
         self._granted_at: float | None = None  # cleared when the release is reported
@@ -80,7 +90,10 @@ class Hold:
 
     @property
     def owner(self) -> Owner:
-        """The owner. Pass it to Client.lock() to re-enter from another task, thread or process."""
+        """The identity that holds the lock.
+
+        Pass it to Client.lock() to re-enter the lock from another task, thread or process.
+        """
         return Owner.parse(native.lock_owner(self._pointer).decode())
 
     def release(self) -> None:
@@ -110,12 +123,15 @@ class Hold:
         self._raise_if_lost()
 
     async def release_async(self) -> None:
-        """Like release(), without blocking the event loop. Cancellation does not stop it."""
+        """Like release(), without blocking the event loop.
+
+        If the task is canceled, the release still continues in the background.
+        """
         if not self._released:
             await self._await_release(self._start_release())
 
     def _shares_a_name_with(self, other: Hold) -> bool:
-        """Whether this still holds one of the other's names through the same connection."""
+        """Return whether this hold is unreleased, and shares a connection and name with `other`."""
         return (
             not self._released
             and self._connection is other._connection
@@ -123,7 +139,7 @@ class Hold:
         )
 
     def _is_first(self, action: str) -> bool:
-        """Return True once per action, even if threads compete."""
+        """Return True only for the first call with this `action`, even if threads call at once."""
         mark = object()
         return vars(self).setdefault(action, mark) is mark
 
@@ -132,7 +148,7 @@ class Hold:
     def _register(
         self, options: native.LockOptions, owner: Owner | None, default_wait_ms: int
     ) -> tuple[native.Names, native.LockOptions]:
-        """Return the arguments for libpawl's acquire."""
+        """Register this hold with its connection. Return the names and options for libpawl."""
         options = native.LockOptions.from_buffer_copy(options)
         options.wait_ms = options.wait_ms or default_wait_ms
         if self._needs_events:
@@ -140,7 +156,9 @@ class Hold:
         if owner:
             options.owner = owner._pointer
         self._connection.handles[self._id] = self
-        if len(self.names) == 1:  # much cheaper than an array
+        # Pass a single name as a plain pointer, which is much cheaper to create than a ctypes
+        # array.
+        if len(self.names) == 1:
             return ctypes.c_char_p(encode_name(self.names[0])), options
         names = [encode_name(name) for name in self.names]
         return (ctypes.c_char_p * len(names))(*names), options
@@ -173,10 +191,11 @@ class Hold:
             raise
 
     def _try_on_this_thread(self, names: native.Names, options: native.LockOptions) -> bool:
-        """Get a free lock without a thread switch. Return False if the caller must wait.
+        """Try once on the caller's thread, which gets a free lock without a thread switch.
 
-        Waits, also for a failing store, are left to the dispatch thread, because Ctrl-C cannot end
-        a call of libpawl.
+        Return False if the try was skipped or failed, so that the caller must acquire through the
+        dispatch thread. Anything that may take long goes that way, including a try on a failing
+        store, because Ctrl-C cannot interrupt a call into libpawl.
         """
         connection, wait_ms = self._connection, options.wait_ms
         must_queue = wait_ms != native.NO_WAIT and not connection.may_try_first
@@ -214,7 +233,8 @@ class Hold:
             if result != native.OK:
                 self._failure = error_for(result, self.names)
             self._pointer.value = address
-            if self._released and address:  # the caller has gone
+            # The caller was canceled or interrupted before the lock arrived, so release it at once.
+            if self._released and address:
                 native.lock_release_async(self._pointer, _NO_CALLBACK, None)
             wake()
 
@@ -226,7 +246,8 @@ class Hold:
             try:
                 raise self._failure
             finally:
-                self._failure = None  # its traceback refers to this handle
+                # Break a reference cycle: the exception's traceback refers to this handle.
+                self._failure = None
         for outer in self._reentered:
             outer._check_reentry(self)
         self._granted_at = time.monotonic()
@@ -234,7 +255,11 @@ class Hold:
             self._report("acquired", self._granted_at - self._started_at)
 
     def _check_reentry(self, inner: Hold) -> None:
-        """After a loss, a nested acquire would be a new grant, whose token passes every fence."""
+        """Raise LockLost if this outer hold has lost the lock that `inner` is meant to re-enter.
+
+        After a loss, the store would treat the nested acquire as a new grant. Its new fencing token
+        would pass every check, although the caller may still use data that it read before the loss.
+        """
         result = native.lock_check(self._pointer)
         if inner._pointer and any(
             inner.token_for(name) != self.token_for(name)
@@ -269,7 +294,7 @@ class Hold:
         self._released = self._release_sent = True
 
     def _start_release(self) -> asyncio.Future[None] | None:
-        """Return None if the release had already started."""
+        """Start the release, and return a future for its end. Return None if it had started."""
         if self._released:
             return None
         try:
@@ -290,16 +315,19 @@ class Hold:
             self._report_release()
 
     def _abandon(self) -> None:
-        """Cancel the acquire or release the hold, without waiting. Can be repeated."""
+        """Cancel the acquire or release the lock, without waiting. Repeating the call is safe."""
         if not self._release_sent:
-            self._released = True  # before the pointer is read: the completion does the reverse
+            # Set _released before reading _pointer. The acquire's callback sets _pointer before it
+            # reads _released. If the two race, at least one of them therefore releases the lock.
+            self._released = True
             if self._pointer:
                 native.lock_release_async(self._pointer, _NO_CALLBACK, None)
             elif self._cancel_id:
                 self._connection.call(native.cancel, self._cancel_id)
             self._release_sent = True
             self._report_release()
-        self._watcher = None  # it refers to the block, which refers to this handle
+        # Break a reference cycle: the watcher refers to the block, which refers to this handle.
+        self._watcher = None
         self._connection.handles.pop(self._id, None)
 
     # ---- Loss ----
@@ -308,7 +336,10 @@ class Hold:
         return loss(result, self.names, native.lock_max_hold_ms(self._pointer))
 
     def _on_loss(self, result: int) -> None:
-        """Notify the holder, once. Must not block: all locks share the dispatch thread."""
+        """Record that the lock is lost, and notify the holder the first time.
+
+        This must not block, because it runs on the dispatch thread, which all locks share.
+        """
         if self._released:
             return
         error = self._loss(result)
@@ -345,7 +376,8 @@ class Hold:
 
     def _raise_if_lost(self) -> None:
         if self._losses:
-            raise copy.copy(self._losses[0])  # several threads must not raise one object
+            # Raise a copy. Raising changes an exception's traceback, so threads must not share one.
+            raise copy.copy(self._losses[0])
 
     # ---- Logs and the observer ----
 
@@ -390,7 +422,11 @@ def check_unreleased(holds: Iterable[Hold]) -> None:
 
 @contextlib.contextmanager
 def logging_late_loss() -> Iterator[None]:
-    """For a release after the commit, when an exception would only make the caller repeat the work."""
+    """Log a LockLost from the enclosed code instead of raising it.
+
+    Use it where the work has already been committed. An exception could undo nothing there, and
+    would only make the caller repeat the work.
+    """
     try:
         yield
     except LockLost as error:

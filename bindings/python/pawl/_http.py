@@ -1,4 +1,4 @@
-"""The HTTP response for a lock error, which the web middleware shares."""
+"""Helpers for HTTP responses that the ASGI and Django middleware share."""
 
 import json
 
@@ -9,7 +9,10 @@ CONTENT_TYPE = "application/problem+json"
 
 
 def response_body(error: Error) -> bytes:
-    """Log the cause of a 503. The body omits it, because it may name a lock or a server."""
+    """Return the JSON body of the response for a lock error, and log the cause of a 503.
+
+    The body omits the exception's message, which may reveal a lock name or a server address.
+    """
     if isinstance(error, LockBusy):
         title = "The resource is in use by another request."
     elif isinstance(error, InvalidLockName):
@@ -25,9 +28,11 @@ def response_body(error: Error) -> bytes:
 
 
 class Body:
-    """Counts the bytes of a response, because one that is cut off must never look complete.
+    """Counts the bytes sent of a response, to know whether the client would notice an abort.
 
-    `is_chunked` means that the server marks the body's end, and does not just close the connection.
+    After a lock is lost, a response is aborted only if the client would see it as incomplete.
+    `is_chunked` means that the server marks the end of the body, instead of just closing the
+    connection.
     """
 
     def __init__(
@@ -39,5 +44,5 @@ class Body:
 
     @property
     def looks_incomplete(self) -> bool:
-        """Whether the client would notice if the connection closed now."""
+        """Whether the client would see the body as incomplete if the connection closed now."""
         return self._is_chunked if self._length is None else self.sent_bytes < int(self._length)

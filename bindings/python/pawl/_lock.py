@@ -1,4 +1,4 @@
-"""Lock: the description of what to acquire."""
+"""Lock, which describes what to acquire, and the choice of the owner, which decides on re-entry."""
 
 from __future__ import annotations
 
@@ -26,9 +26,10 @@ class Lock(BlockManager[Handle]):
 
     Threads and tasks can share a Lock: each acquire has its own Handle.
 
-    Entering a block raises the same exceptions as acquire(). Leaving it releases the lock. That
-    raises LockLost if the lock was lost or reached its maximum hold time, unless another exception
-    is propagating. An `async with` block is canceled at that moment, and raises LockLost too.
+    Entering a block raises the same exceptions as acquire(). Leaving the block releases the lock,
+    and raises LockLost if the lock was lost or reached its maximum hold time, unless another
+    exception is propagating. An `async with` block is canceled as soon as the lock is lost, and
+    raises LockLost too.
     """
 
     def __init__(self, names: tuple[Name | NameFunction, ...], settings: Settings) -> None:
@@ -64,12 +65,12 @@ class Lock(BlockManager[Handle]):
         return await self._acquire_for_async(None)
 
     def try_acquire(self) -> Handle | None:
-        """Try once, and return None if the lock is busy. Otherwise like acquire().
+        """Like acquire(), but try only once, and return None if the lock is busy.
 
-        It waits only if this Lock was created with its own `wait`.
+        The call waits only if `wait` was passed to Client.lock(). The client's default is ignored.
 
-        A busy lock does not prove that another caller does the work: after a lost reply or a split
-        vote on Redlock, all callers can get None.
+        A busy lock does not prove that another caller is doing the work. If a reply of the store is
+        lost, or no caller wins a majority on Redlock, all callers can get None.
         """
         try:
             return self._acquire_for(None, native.NO_WAIT)
@@ -99,18 +100,20 @@ class Lock(BlockManager[Handle]):
         """Decorate a function or coroutine function so that each call holds the lock.
 
         A str name is a template for the call's arguments, such as "order:{order.id}". The function
-        gets its handle from pawl.current_handle(). The lock ends with the function, so the function
-        itself must commit. Under pawl.django's middleware, a view keeps the lock until its request
-        has ended. Under pawl.asgi's, a FastAPI or Starlette endpoint raises UsageError.
+        gets its handle from pawl.current_handle(). The lock is released when the function returns,
+        so the function itself must commit. With the middleware of pawl.django, a decorated view
+        keeps the lock until its request has ended. With that of pawl.asgi, a decorated FastAPI or
+        Starlette endpoint raises UsageError, because it could release before the commit.
 
         Equal values give the same name, and a collection gives one name for each element. A call
-        raises InvalidLockName for an empty value, and UsageError for one without a stable text,
-        such as a model or a dict.
+        raises InvalidLockName for an empty value. It raises UsageError for a type whose equal
+        values can print differently, such as a model or a dict.
 
         Raises:
             UsageError: A template names an unknown parameter, or the function is a generator.
         """
-        inner = inspect.unwrap(function)  # such as the generator below @contextmanager
+        # Look through other decorators, to also find a generator that @contextmanager has wrapped.
+        inner = inspect.unwrap(function)
         if inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner):
             raise UsageError(f"{function!r} is a generator: use `with` inside it")
         names_for = compile_names(self._names, function)
@@ -124,7 +127,9 @@ class Lock(BlockManager[Handle]):
         def locked(*args: object, **kwargs: object) -> object:
             with lock_for(*args, **kwargs):
                 result = function(*args, **kwargs)
-            if inspect.iscoroutine(result):  # another decorator hides an `async def`
+            # Another decorator has made an `async def` look synchronous. Its body has not run yet,
+            # and the lock is already released.
+            if inspect.iscoroutine(result):
                 result.close()
                 raise UsageError(
                     f"{result.__name__} would run after the release: "
@@ -173,7 +178,9 @@ class Lock(BlockManager[Handle]):
                 handle = self._acquire_for(block)
             transaction.holds.append(handle)
             transaction.at_end.callback(block.end)
-            # A loop that repeats a name must not make each later acquire check more blocks.
+            # Do not add an enclosing block if the transaction already has one for these names.
+            # Otherwise a loop that locks the same name would grow the chain of blocks that every
+            # later acquire searches.
             if not _is_covered_by_transaction(handle):
                 block.enclose_caller()
             return handle
@@ -189,9 +196,14 @@ class Lock(BlockManager[Handle]):
         return handle
 
     def _choose_owner(self, handle: Handle, block: Block | None) -> Owner | None:
-        """None selects a new owner, which cannot re-enter anything."""
+        """Return the owner to acquire as, which decides whether the acquire re-enters a lock.
+
+        An explicit owner comes first, then that of an enclosing block or request that holds one of
+        the names, and then that of pawl.owner(). None selects a new owner, which re-enters nothing.
+        """
         explicit = self._settings.owner
         owner = explicit or scope_owner()
+        # Each acquire of a semaphore must take its own permit, so it gets a new owner.
         if self._settings.options.mode == native.MODE_SEMAPHORE and not explicit:
             return owner and Owner(owner.label)
         blocks = _blocks_with_names(handle) if innermost.get() else []
@@ -227,14 +239,19 @@ def _is_covered_by_transaction(handle: Handle) -> bool:
 
 
 def _owner_to_reenter(outer_holds: list[Hold], handle: Handle, is_block: bool) -> Owner | None:
-    """A block lends its owner only for its own names."""
+    """Return the owner of the outer holds that share a name with `handle`, or None.
+
+    Acquiring as that owner re-enters their lock. Holds of unrelated names are ignored.
+    """
     owners = {
         name: outer.owner
         for outer in reversed(outer_holds)
         for name in outer.names
         if name in handle.names
     }
-    # A handle can outlive the blocks, so it must not take their owner to another name.
+    # A handle from acquire() can outlive the enclosing blocks. It gets their owner only if they
+    # already hold all of its names. Otherwise other code with that owner could re-enter the
+    # additional names.
     if not owners or (not is_block and len(owners) < len(set(handle.names))):
         return None
     if len(set(owners.values())) > 1:
@@ -246,6 +263,7 @@ def _owner_to_reenter(outer_holds: list[Hold], handle: Handle, is_block: bool) -
 
 
 def _explain_own_hold(error: LockBusy, handle: Handle) -> None:
+    """Add a hint to the error if the caller's own request or enclosing block holds the lock."""
     if handle._settings.options.limit:
         return
     request = _request.current.get()

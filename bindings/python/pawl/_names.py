@@ -18,19 +18,24 @@ NameFunction = Callable[..., Name | Iterable[Name] | None]
 
 
 def to_text(name: Name) -> str:
-    """Bytes that are not UTF-8 become surrogates, as in file names."""
+    """Return a lock name as str. Bytes that are not UTF-8 become surrogates, as in file names."""
     return name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
 
 
 def encode_name(name: str) -> bytes:
-    """libpawl checks the other rules, but would see only the part before a NUL."""
+    """Encode a lock name for libpawl, and reject NUL and invalid Unicode.
+
+    libpawl checks all other rules for names. But it takes C strings, and would silently lock only
+    the part before a NUL.
+    """
     if not isinstance(name, str):
         raise TypeError(f"lock name: must be a str, not {type(name).__name__}")
     if "\0" in name:
         raise InvalidLockName("lock name: must not contain NUL")
     try:
         return name.encode(errors="surrogateescape")
-    except UnicodeEncodeError:  # JSON can encode a lone surrogate
+    except UnicodeEncodeError:
+        # The name has a lone surrogate, which a client can send in JSON.
         raise InvalidLockName(f"lock name {name!r}: must be valid Unicode") from None
 
 
@@ -39,7 +44,7 @@ def _look_up(field: str, arguments: Mapping[str, object]) -> object:
         return string.Formatter().get_field(field, (), arguments)[0]
     except (LookupError, AttributeError) as error:
         if isinstance(error, AttributeError) and error.obj is not None:
-            raise  # a mistake in the template
+            raise  # a wrong attribute name is a bug in the template, not bad input
         raise InvalidLockName(f"{{{field}}} in a lock name has no value") from error
 
 
@@ -61,7 +66,8 @@ def _expand(template: str, arguments: Mapping[str, object]) -> list[str]:
 
 
 def _template(template: str, function: Callable[..., Any]) -> NameFunction:
-    # Django's method_decorator passes a partial, whose __wrapped__ still has `self`.
+    # Do not follow __wrapped__ for a partial. Django's method_decorator passes one whose wrapped
+    # method still has the parameter `self`, which the calls do not supply.
     signature = inspect.signature(
         function, follow_wrapped=not isinstance(function, functools.partial)
     )

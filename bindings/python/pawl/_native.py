@@ -150,7 +150,7 @@ class Report(ctypes.Structure):
 
 
 class Stats(ctypes.Structure):
-    """Without the histograms at the end."""
+    """The start of struct pawl_stats. The histograms at its end are not used, and are left out."""
 
     _fields_ = [
         ("size", c_size_t),
@@ -172,7 +172,8 @@ def _library_path() -> str:
     return os.environ.get("PAWL_LIBRARY") or (str(bundled) if bundled.exists() else "libpawl.so.0")
 
 
-# Without the library, the import still succeeds, so that a test can use a mock client.
+# If libpawl cannot be loaded, remember the error and raise it at the first call. `import pawl` must
+# still succeed, so that tests can use a mock client without the library.
 load_error = ""
 try:
     _library = ctypes.CDLL(_library_path())
@@ -189,7 +190,11 @@ def _missing(*_: object) -> NoReturn:
 
 
 def _function(name: str, result: Any, *arguments: Any, blocks: bool = False) -> Callable[..., Any]:
-    """Only a function that can block releases the GIL, because getting it back can take 5 ms."""
+    """Declare the libpawl function pawl_<name>, with its result type and argument types.
+
+    The call releases the GIL only if `blocks` is true. Quick functions keep the GIL, because
+    getting it back from another thread can take 5 ms.
+    """
     if load_error:
         return _missing
     function = (_library if blocks else _library_with_gil)["pawl_" + name]
@@ -220,7 +225,8 @@ client_stats = _function("client_stats", c_int, c_void_p, POINTER(Stats))
 owner_parse = _function("owner_parse", c_int, c_char_p, _OUT)
 owner_free = _function("owner_free", None, c_void_p)
 
-# Every block calls these four. Without argument types, ctypes calls them faster.
+# Every `with` block calls these four functions. They declare no argument types, because ctypes then
+# calls them faster.
 acquire = _function("lock_acquire_many", c_int, blocks=True)
 lock_check = _function("lock_check", c_int)
 lock_release = _function("lock_release", c_int, blocks=True)
@@ -266,16 +272,26 @@ lock_list_free = _function("lock_list_free", None, c_void_p)
 
 
 def _finalizer(free: Callable[..., Any]) -> property:
-    """A __del__ that runs no Python code, and therefore cannot swallow a KeyboardInterrupt."""
+    """Return a __del__ that calls free(self) without running any Python code.
+
+    Python ignores exceptions in __del__, so a __del__ written in Python could swallow a
+    KeyboardInterrupt.
+    """
     return property(partial(partial, free))
 
 
 class ClientPointer(c_void_p):
-    """Unlike its base class, it supports weak references."""
+    """A pointer to a native client. Unlike c_void_p, this subclass supports weak references.
+
+    Closing a connection uses a weak reference to wait until no call is using the client.
+    """
 
 
 class LockPointer(c_void_p):
-    """Only the garbage collector frees a lock, so no thread can use it afterwards."""
+    """A pointer to a native lock, which is freed when this object is garbage-collected.
+
+    A release does not free it, because another thread might still be using the pointer.
+    """
 
     __del__ = _finalizer(lock_free)
 
@@ -297,7 +313,7 @@ class ReportPointer(c_void_p):
 
 
 class Unpicklable:
-    """Base class of objects that contain pointers, or a password."""
+    """Forbids pickling and copying, for objects that contain native pointers or a password."""
 
     def __reduce__(self) -> NoReturn:
         raise TypeError(

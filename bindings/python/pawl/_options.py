@@ -1,4 +1,4 @@
-"""Checks arguments in this package's names and units, and converts them for libpawl."""
+"""Validates options and converts them for libpawl. Errors use Python's option names and seconds."""
 
 import functools
 import math
@@ -21,7 +21,11 @@ DEFAULT: Any = _Default()  # None cannot stand for the default, because it means
 
 
 class Range(NamedTuple):
-    """The valid values of a duration, and libpawl's constants for 0 and for None."""
+    """The valid range of a duration option.
+
+    `zero` is the value that libpawl expects for a duration of 0. `endless` is its value for "no
+    limit", or None if the option must be finite.
+    """
 
     name: str
     min_ms: int
@@ -30,7 +34,10 @@ class Range(NamedTuple):
     endless: int | None = None
 
     def to_ms(self, value: Duration | None) -> int:
-        """In libpawl, 0 selects the default."""
+        """Validate a duration, and convert it to libpawl's milliseconds.
+
+        DEFAULT becomes 0, which makes libpawl use its default.
+        """
         if value is DEFAULT:
             return 0
         if self.endless is not None and (value is None or value == math.inf):
@@ -57,7 +64,7 @@ TIMEOUT = Range("timeout", 0, native.WAIT_MAX_MS)
 def lock_times(
     wait: Duration | None, lease: Duration, max_hold: Duration | None, grace: Duration
 ) -> dict[str, int]:
-    """The members that libpawl's client options and lock options have in common."""
+    """Validate the durations that Client() and lock() share. Return them as libpawl's fields."""
     lease_ms, max_hold_ms = LEASE.to_ms(lease), MAX_HOLD.to_ms(max_hold)
     if 0 < max_hold_ms < lease_ms:
         raise UsageError(
@@ -82,7 +89,10 @@ def lock_options(
     limit: int | None,
     renew: bool,
 ) -> native.LockOptions:
-    """The result is shared: copy it before changing it."""
+    """Validate the options of Client.lock(), and return them as libpawl's struct.
+
+    The result is cached and shared between calls, so copy it before changing it.
+    """
     options = native.LockOptions(
         native.SIZE,
         **lock_times(wait, lease, max_hold, grace),
@@ -91,7 +101,9 @@ def lock_options(
         mode=native.MODE_SHARED if shared else native.MODE_EXCLUSIVE,
     )
     if options.min_hold_ms and wait is DEFAULT:
-        options.wait_ms = native.NO_WAIT  # a repeat that waited out the minimum hold would run
+        # With min_hold, do not wait by default. A duplicate call that waited until that time had
+        # passed would get the lock and run, instead of being rejected.
+        options.wait_ms = native.NO_WAIT
     if limit is not None:
         if shared or not 1 <= limit <= native.LIMIT_MAX:
             raise UsageError(f"limit={limit}: must be 1 to {native.LIMIT_MAX}, without shared=True")
@@ -100,7 +112,7 @@ def lock_options(
 
 
 def encode(what: str, text: str) -> bytes:
-    """The message omits the text, which may be a secret."""
+    """Encode a string option for libpawl. Errors omit its value, which may be a password."""
     if not isinstance(text, str):
         raise TypeError(f"{what}: must be a str, not {type(text).__name__}")
     if "\0" in text:

@@ -1,4 +1,4 @@
-"""Owners, and the scope that makes one the default."""
+"""Owner, the identity that holds a lock, and pawl.owner(), which sets the default owner."""
 
 import contextlib
 import contextvars
@@ -36,7 +36,9 @@ class Owner:
 
     def _set_text(self, text: str) -> None:
         self._text = text
-        if not native.load_error:  # code that is tested with a mock client can create owners
+        # Skip the native owner if libpawl is missing, so that tests with a mock client can still
+        # create owners.
+        if not native.load_error:
             self._pointer = native.OwnerPointer()
             check(native.owner_parse(encode("owner", text), self._pointer))
 
@@ -62,7 +64,11 @@ class Owner:
 
 
 class _Scope:
-    """Mutable, so that its end also affects the copies of the context that child tasks have."""
+    """One `with pawl.owner():` block.
+
+    Child tasks have copies of the context, which the block cannot reset. So the block clears
+    `owner` in this shared object when it ends, and those tasks lose the owner too.
+    """
 
     def __init__(self, chosen: Owner) -> None:
         self.owner: Owner | None = chosen

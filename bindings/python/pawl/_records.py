@@ -9,7 +9,8 @@ from . import _native as native
 from ._errors import Error
 
 EventKind = Literal["acquired", "busy", "canceled", "error", "lost", "released"]
-# These two are in the order of their enums in pawl_admin.h.
+# Severity and HolderState must keep the order of their enums in pawl_admin.h, because libpawl's
+# values are used as indexes into them.
 Severity = Literal["ok", "info", "skipped", "warn", "fail"]
 HolderState = Literal[
     "healthy",
@@ -42,7 +43,7 @@ class Credentials:
 
 @dataclass(frozen=True)
 class Event:
-    """What a client passes to its observer.
+    """An acquire, loss or release of a lock, as reported to the `observer` of a Client.
 
     Attributes:
         kind: An acquire ends with "acquired", "busy", "canceled" or "error". A hold ends with
@@ -60,7 +61,7 @@ class Event:
 
 @dataclass(frozen=True)
 class DetachedHold:
-    """A hold that any process can release.
+    """The result of Lock.acquire_detached(): a held lock that any process can release.
 
     Attributes:
         token: The fencing token.
@@ -73,7 +74,7 @@ class DetachedHold:
 
 @dataclass(frozen=True)
 class Holder:
-    """An owner that holds a lock. What the store does not know is "", 0 or None.
+    """An owner that holds a lock. Values that the store does not know are "", 0 or None.
 
     Attributes:
         owner: The text form of the owner.
@@ -100,7 +101,7 @@ class Holder:
 
 @dataclass(frozen=True)
 class Waiter:
-    """An owner in a lock's wait queue. It has been `waiting` for this many seconds."""
+    """An owner in a lock's wait queue. `waiting` is the time it has waited so far, in seconds."""
 
     owner: str
     host: str
@@ -174,7 +175,7 @@ class Report:
 
 @dataclass(frozen=True)
 class Stats:
-    """A client's totals in this process. Only `held` and `waiting` are current values.
+    """A client's counters in this process. All are running totals, except `held` and `waiting`.
 
     Attributes:
         acquires: Successful acquires.

@@ -1,7 +1,8 @@
-"""The locks of one web request, which the middleware keeps until the request has ended.
+"""Tracks the locks of one web request for pawl's middleware.
 
-Under ATOMIC_REQUESTS, Django commits after the view has returned. If the view's lock ended with the
-view, the next holder would read old data. In other frameworks, the request only checks its locks.
+Under ATOMIC_REQUESTS, Django commits after the view has returned. If the view's lock were released
+with the view, the next holder would read old data. So the request keeps such locks until it ends.
+In other frameworks, the request keeps no locks, and only checks them for a loss while it responds.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from typing import Any
 from ._atomic import Transaction
 from ._hold import Hold, check_unreleased, logging_late_loss
 
-# Gets a decorated function and the positional arguments of its call.
+# Decides whether the request must keep the lock of a decorated function. It receives the function
+# and the positional arguments of its call.
 EndpointTest = Callable[[Callable[..., Any], Sequence[object]], bool]
 
 current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar(
@@ -24,15 +26,18 @@ current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar(
 
 
 class Middleware:
-    """Base class of middleware that opens a RequestScope, to find it in a framework's settings."""
+    """A marker by which pawl recognizes its middleware in Django's MIDDLEWARE setting."""
 
 
 class RequestScope:
-    """Mutable and thread-safe, because the request's tasks and threads have copies of the context.
+    """The locks that one web request uses, and those that it keeps until it ends.
+
+    It is thread-safe, because all tasks and threads of the request share this object through their
+    copies of the context.
 
     Attributes:
         keeps_lock_of: Whether a decorated function's lock must last until the request ends.
-        transactions: Django's transactions that have work under the kept holds.
+        transactions: Django's transactions that were open while a kept lock was in use.
     """
 
     def __init__(self, keeps_lock_of: EndpointTest) -> None:
@@ -41,7 +46,9 @@ class RequestScope:
         self._mutex = threading.Lock()
         self._is_open = True
         self._acquired: list[Hold] = []
-        self._kept: dict[Hold, Hold | None] = {}  # each with its latest re-entry
+        # Maps each hold that is kept until the request ends to the hold that re-entered it last, if
+        # any.
+        self._kept: dict[Hold, Hold | None] = {}
 
     @property
     def keeps_locks(self) -> bool:
@@ -52,7 +59,7 @@ class RequestScope:
         return any(not hold._released for hold in self._acquired)
 
     def add(self, hold: Hold) -> None:
-        """Let check() cover a hold until its release."""
+        """Register a newly acquired lock, so that check() tests it until it is released."""
         with self._mutex:
             self._acquired = [*(held for held in self._acquired if not held._released), hold]
 
@@ -61,8 +68,12 @@ class RequestScope:
         check_unreleased(self._acquired)
 
     def keep(self, hold: Hold) -> bool:
-        """Take over the hold of a block that ends. Return False if the block must release it."""
-        # A loss must be raised now, while the framework can still roll back.
+        """Keep the lock of a `with` block that is ending until the request ends.
+
+        Return False if the lock is not kept, so that the block must release it itself.
+        """
+        # Do not keep a lost lock. The block's own release then raises LockLost now, while the
+        # framework can still roll back.
         if hold._released or hold._find_loss():
             return False
         with self._mutex:
@@ -71,10 +82,12 @@ class RequestScope:
             return self._is_open
 
     def reserve_reentry(self, hold: Hold, enclosing: Sequence[Hold]) -> list[Hold]:
-        """Return the kept holds that an acquire may re-enter. Each admits one at a time.
+        """Return the request's kept locks that the new `hold` may re-enter, and reserve them.
 
-        Background work must wait, because it would read before the request's commit. A task that
-        was started inside a kept hold's block still has that hold in `enclosing`.
+        Each kept lock admits one re-entry at a time. Background work may not re-enter, because it
+        would read data before the request has committed. It is recognized in two ways: it runs on
+        another thread than the open transaction, or it is a task that was started inside the kept
+        lock's block, and so still has that lock in `enclosing`.
         """
         if any(transaction.is_open_on_another_thread for transaction in self.transactions):
             return []
@@ -94,7 +107,7 @@ class RequestScope:
             return any(kept._shares_a_name_with(hold) for kept in self._kept)
 
     def close(self) -> None:
-        """Release the kept locks. A loss is logged, not raised."""
+        """Release the kept locks. A loss is only logged, because the request's work has ended."""
         with contextlib.ExitStack() as cleanup:
             for hold in self._take_kept(cleanup):
                 with logging_late_loss():
@@ -108,7 +121,11 @@ class RequestScope:
                     await hold.release_async()
 
     def _take_kept(self, cleanup: contextlib.ExitStack) -> list[Hold]:
-        """`cleanup` releases the rest in the background if a signal or a cancellation arrives."""
+        """Close the scope, and return its kept locks for the caller to release.
+
+        If a signal or a cancellation interrupts the caller, `cleanup` releases the remaining locks
+        in the background.
+        """
         with self._mutex:
             holds = list(self._kept)
             self._is_open, self._kept = False, {}

@@ -1,4 +1,4 @@
-"""The check of a lock inside the application's own PostgreSQL transaction."""
+"""Implements assert_held(), which checks a lock inside the application's PostgreSQL transaction."""
 
 import ctypes
 import inspect
@@ -7,7 +7,8 @@ from typing import Any
 from . import _native as native
 from ._errors import Error, LockLost, UsageError, describe, error_for
 
-# Values of SQLSTATE.
+# The SQLSTATE error codes with which PostgreSQL rejects the check. PW001 is raised by pawl's own
+# SQL.
 _NOT_HELD = "PW001"
 _MISUSES = {
     "25P01": "assert_held() protects nothing in autocommit mode: call it inside the transaction "
@@ -26,8 +27,9 @@ def assert_sql(pointer: native.LockPointer, names: tuple[str, ...]) -> str:
 
 
 def _plan(target: Any, sql: str) -> tuple[Any, list[str]]:
-    """Return the method that executes SQL, and the arguments of its calls."""
-    if hasattr(target, "exec_driver_sql"):  # SQLAlchemy may prepare, which takes one statement
+    """Return the driver's method that executes SQL, and the SQL texts to pass to it one by one."""
+    # SQLAlchemy may use prepared statements, which allow only one statement each, so split the SQL.
+    if hasattr(target, "exec_driver_sql"):
         return target.exec_driver_sql, sql.split("; ")
     return target.execute, [sql]
 
@@ -36,7 +38,9 @@ def run(target: Any, sql: str) -> None:
     execute, statements = _plan(target, sql)
     for statement in statements:
         if inspect.iscoroutine(result := execute(statement)):
-            result.close()  # it would never run, and the check would seem to have passed
+            # Nothing would await this coroutine, so the check would seem to pass without having
+            # run.
+            result.close()
             raise UsageError(f"{type(target).__name__} is asynchronous: use assert_held_async()")
 
 
@@ -49,8 +53,9 @@ async def run_async(target: Any, sql: str) -> None:
 
 
 def translate(error: BaseException, names: tuple[str, ...]) -> Error | None:
-    """Return pawl's exception for a driver's, or None if that one passes through."""
-    # Django and SQLAlchemy wrap the driver's exception.
+    """Convert a database error of the lock check to pawl's exception. Return None for any other."""
+    # Also look for the SQLSTATE in __cause__, because Django and SQLAlchemy wrap the driver's
+    # exception.
     states = (
         getattr(source, name, None)
         for source in (error, error.__cause__)

@@ -1,6 +1,8 @@
-"""The text of a value in a lock name. Equal values have the same text, in every process.
+"""Converts values to text for lock names.
 
-Integers, decimals, UUIDs, bytes, dates and times have the same text as in the .NET binding.
+The text must be stable: equal values must give the same text in every process, or two calls for one
+resource would get different locks. Integers, decimals, UUIDs, bytes, dates and times have the same
+text as in the .NET binding.
 """
 
 import enum
@@ -18,11 +20,17 @@ from ._errors import InvalidLockName, UsageError
 _BINARY = (bytes, bytearray, memoryview)
 _PRINTED_AS_IS = (UUID, date, time, timedelta, IPv4Address, IPv6Address, PurePosixPath)
 _MEMORY_ADDRESS = re.compile(r" at 0x[0-9a-fA-F]+")
-_DIGITS_MAX = 512  # no name is longer, and a request could make us expand 1e999999999
+# No lock name is longer than this. Without a limit, a request could send 1e999999999 and make pawl
+# write out all of its digits.
+_DIGITS_MAX = 512
 
 
 def elements(value: object) -> Iterable[object]:
-    """A collection's elements, or else the value. Reading an iterator would use it up."""
+    """Return the elements of a collection, or [value] for any other value.
+
+    An iterator does not count as a collection, because reading it here would leave it empty for the
+    decorated function.
+    """
     is_record = isinstance(value, Mapping) or hasattr(value, "_fields")
     if is_record or isinstance(value, (str, enum.Enum, *_BINARY)):
         return [value]
@@ -30,7 +38,10 @@ def elements(value: object) -> Iterable[object]:
 
 
 def format_value(value: object, format_spec: str, trusts_str: bool) -> str:
-    """With `trusts_str`, a type that pawl does not know may supply its own text.
+    """Return the text of one value in a lock name.
+
+    `trusts_str` is true for a placeholder with !s. A type that pawl does not know is then accepted
+    if it defines its own __str__.
 
     Raises:
         InvalidLockName: The value identifies nothing.
@@ -50,7 +61,9 @@ def format_value(value: object, format_spec: str, trusts_str: bool) -> str:
 def _normalize(value: object, trusts_str: bool) -> object:
     """Return the same representation for all equal values."""
     if isinstance(value, str):
-        return str.__str__(value)  # an enum of strings equals its value, but can print its name
+        # Use the plain string. A member of a str enum equals its value, but str() can give its
+        # name.
+        return str.__str__(value)
     if isinstance(value, _BINARY):
         return value.hex().upper()
     if isinstance(value, numbers.Integral):
@@ -83,7 +96,10 @@ def _normalize(value: object, trusts_str: bool) -> object:
 
 
 def _normalize_number(number: Decimal) -> int | Decimal:
-    """Decimal.normalize() would round to the precision of the caller's context."""
+    """Remove trailing zeros, so that equal numbers such as 1.50 and 1.5 give the same text.
+
+    Decimal.normalize() is not used, because it rounds to the precision of the caller's context.
+    """
     if not number.is_finite() or abs(number.adjusted()) >= _DIGITS_MAX:
         raise InvalidLockName(
             f"{number:.6g} in a lock name: must be finite, with at most {_DIGITS_MAX} digits"

@@ -14,11 +14,12 @@ __all__ = ["ErrorMiddleware"]
 
 
 class ErrorMiddleware:
-    """Responds to lock errors with the exception's http_status.
+    """Converts lock errors to HTTP responses, with the exception's http_status.
 
-    Install it with `app.add_middleware(pawl.asgi.ErrorMiddleware)`, after any other middleware.
-    A loss that is known before the response gives 503, and one during the response aborts it. Once
-    the response looks complete to the client, a loss is only logged and counted.
+    Install it with `app.add_middleware(pawl.asgi.ErrorMiddleware)`, after any other middleware. If
+    a lock is lost before the response starts, the client gets 503. If it is lost during the
+    response, the response is aborted. Once the response looks complete to the client, a loss is
+    only logged and counted.
     """
 
     def __init__(self, app: Callable[..., Awaitable[None]]) -> None:
@@ -33,14 +34,19 @@ class ErrorMiddleware:
             try:
                 with _request.entered(request):
                     await self.app(scope, receive, response.send)
-                if response.loss:  # the application has caught it, but has not responded
+                # The application has caught the LockLost from send(), but has not sent an error
+                # response.
+                if response.loss:
                     raise response.loss
             finally:
                 await request.close_async()
         except Exception as raised:
-            error = response.loss or raised  # Starlette can replace an exception of send()
+            # Prefer the loss that send() raised, because Starlette can replace it with another
+            # exception.
+            error = response.loss or raised
             if response.has_ended:
-                # The server would close the connection, which may carry the next request by now.
+                # The response is complete, so only log a lost lock. An exception would make the
+                # server close the connection, which may already carry the client's next request.
                 with logging_late_loss():
                     raise
             elif response.has_started or not isinstance(error, HANDLED):
@@ -50,8 +56,13 @@ class ErrorMiddleware:
 
 
 def _refuse_endpoint(app: Any, scope: Any, function: Callable[..., Any]) -> bool:
-    """Raise UsageError for a decorated endpoint. No other function's lock is kept: return False."""
-    # Starlette's router sets "endpoint", but in a copy if an inner middleware has copied the scope.
+    """Raise UsageError if the function with the lock decorator is an endpoint.
+
+    Its lock would be released before a dependency or middleware commits. For any other function
+    return False, which means that the request does not keep its lock.
+    """
+    # Starlette's router sets scope["endpoint"]. If an inner middleware has copied the scope, that
+    # key is missing here, so search all routes of the application instead.
     for endpoint in _endpoints_below(scope.get("endpoint") or scope.get("app") or app):
         if isinstance(endpoint, type):
             endpoint = getattr(endpoint, scope["method"].lower(), None)
@@ -64,7 +75,7 @@ def _refuse_endpoint(app: Any, scope: Any, function: Callable[..., Any]) -> bool
 
 
 def _endpoints_below(node: Any) -> Iterator[Any]:
-    """`node` is an application, middleware, a mount, a route or an endpoint."""
+    """Yield every possible endpoint under an application, middleware, mount or route."""
     yield getattr(node, "endpoint", node)
     routes = getattr(node, "routes", None)
     children = routes if routes and isinstance(routes, list) else [getattr(node, "app", None)]
@@ -74,18 +85,20 @@ def _endpoints_below(node: Any) -> Iterator[Any]:
 
 
 class _Response:
-    """Checks the request's locks before each part of a successful response.
+    """Wraps send(), and checks the request's locks before each part of a successful response.
 
-    A lock can last into the response, as that of an asynchronous dependency or of a stream does.
-
-    Under a lock, the headers wait for the first part of the body. A server may buffer them, and an
-    abort would then close the connection before the first byte, which makes clients resend.
+    A lock can still be held during the response, for example by an async dependency or a stream. In
+    that case, the headers are held back until the first part of the body. A server may buffer the
+    headers, so aborting after them could close the connection before the first byte, and clients
+    would then send the request again.
     """
 
     has_started = False
     has_ended = False
-    loss: LockLost | None = None  # has interrupted this response
-    _body: Body | None = None  # only of a successful response
+    # The loss that send() has raised for this response, if any.
+    loss: LockLost | None = None
+    # None for an error response (status 400 or above), which a lost lock does not interrupt.
+    _body: Body | None = None
     _start: Any = None  # the message with the headers, until it is sent
 
     def __init__(self, scope: Any, request: _request.RequestScope, send: Any) -> None:
@@ -106,7 +119,7 @@ class _Response:
         self.has_ended = self.has_started and not message.get("more_body")
 
     def _begin(self, message: Any) -> None:
-        headers = list(message.get("headers", ()))  # it may be an iterator
+        headers = list(message.get("headers", ()))  # an iterator could be read only once
         self._start = {**message, "headers": headers}
         if message["status"] >= 400:
             self._body = self.loss = None

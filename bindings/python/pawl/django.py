@@ -1,6 +1,6 @@
 """Middleware for Django, and locks that last as long as a transaction."""
 
-# Django has type stubs only in some environments.
+# The imports of Django need their "type: ignore" only where its type stubs are not installed.
 # mypy: no-warn-unused-ignores
 import asyncio
 import contextlib
@@ -83,8 +83,9 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
             with _request.entered(scope):
                 response = await self.get_response(request)
         except BaseException:
-            # A disconnect cancels this task, but a synchronous view goes on and commits. So the
-            # release takes its turn on the view's thread.
+            # A disconnect cancels this task, but a synchronous view keeps running and commits. So
+            # queue the release on the view's thread, where it runs only after the view has
+            # finished.
             await asyncio.shield(sync_to_async(scope.close)())
             raise
         if response.streaming:
@@ -101,7 +102,11 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
 
 
 def _new_scope(request: object) -> RequestScope:
-    """A view is a function or method that takes the request, or REST framework's wrapper of it."""
+    """Create the scope of a request, which keeps the locks of decorated views until it ends.
+
+    A function counts as a view if one of its first two arguments is the request, or Django REST
+    framework's wrapper of it.
+    """
     return RequestScope(
         lambda _, args: any(
             inspect.getattr_static(argument, "_request", argument) is request
@@ -111,26 +116,36 @@ def _new_scope(request: object) -> RequestScope:
 
 
 def _is_chunked(request: Any) -> bool:
-    """WSGI does not tell. uWSGI and runserver end a body by closing the connection."""
+    """Return whether the server marks the end of a streamed body, so that an abort is visible.
+
+    WSGI does not provide this information. Gunicorn is known to use chunks, whereas uWSGI and
+    runserver end a body by closing the connection.
+    """
     if hasattr(request, "scope"):  # ASGI
         return bool(request.scope.get("http_version") != "1.0")
     return "gunicorn.socket" in request.META and request.META["SERVER_PROTOCOL"] != "HTTP/1.0"
 
 
 def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any:
-    """The server iterates the response after the middleware has returned, and then closes it."""
+    """Keep the request's locks until a streaming response has been sent, and return the response.
+
+    The server reads the stream only after the middleware has returned, so the middleware cannot
+    release the locks itself.
+    """
     body = Body(
         request.method, response.status_code, response.get("Content-Length"), _is_chunked(request)
     )
 
     def checked(chunk: bytes) -> bytes:
-        # If the connection closed before the first byte, the client would resend the request.
+        # Abort for a lost lock only if the client would see the response as incomplete. Never abort
+        # before the first byte, because the client would then send the request again.
         if body.sent_bytes and body.looks_incomplete:
             scope.check()
         body.sent_bytes += len(chunk)
         return chunk
 
-    # Under ASGI, Django does not close a response whose stream has failed.
+    # Both wrappers release the locks themselves if the stream raises, because under ASGI, Django
+    # does not close a response whose stream has failed.
     def chunks(content: Iterator[bytes]) -> Iterator[bytes]:
         try:
             while True:
@@ -155,15 +170,17 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
             await scope.close_async()
             raise
 
-    if not scope.keeps_locks:  # a wrapped FileResponse could not use sendfile
+    # Without locks, leave the stream unwrapped, so that a FileResponse can still use sendfile.
+    if not scope.keeps_locks:
         scope.close()
         return response
     content = response.streaming_content
     response.streaming_content = (
         chunks_async(content) if isinstance(content, AsyncIterator) else chunks(content)
     )
-    # Outer middleware can replace this response, as with 304, and then nothing closes it. But
-    # Django always closes the request, together with the response that it has sent.
+    # Release the locks when the request is closed, not the response. Outer middleware can replace
+    # this response, for example with a 304, and then nothing closes it. Django always closes the
+    # request.
     cleanup = contextlib.ExitStack()
     cleanup.callback(request.close)
     cleanup.callback(scope.close)

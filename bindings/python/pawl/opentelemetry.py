@@ -1,6 +1,6 @@
 """Metrics and spans for OpenTelemetry. Needs the package opentelemetry-api."""
 
-# That package is optional.
+# opentelemetry-api is optional, so its import needs "type: ignore" only where it is not installed.
 # mypy: no-warn-unused-ignores
 import time
 from typing import Any
