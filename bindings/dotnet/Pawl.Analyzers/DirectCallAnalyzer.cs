@@ -5,7 +5,10 @@ using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
-/// <summary>Reports a call to a method with [Lock]. Only MVC acquires that lock, so the call runs without it.</summary>
+/// <summary>
+/// Reports a direct call to a method that has [Lock]. The lock is acquired only when MVC runs the method for an HTTP
+/// request, so a direct call runs without it.
+/// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
 {
@@ -17,7 +20,8 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
 
     public override void Initialize(AnalysisContext context)
     {
-        // The code in a .cshtml or .razor file counts as generated.
+        // Analyze generated code too, because the compiler treats the application's .cshtml and .razor files as
+        // generated.
         context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
         context.EnableConcurrentExecution();
         context.RegisterCompilationStartAction(start =>
@@ -34,12 +38,16 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
         var target = context.Operation is IInvocationOperation call
             ? call.TargetMethod
             : ((IMethodReferenceOperation)context.Operation).Method;
-        // An override inherits the attribute, so its call to the base method is under the lock.
+        // Do not report an override that calls its base method. The override inherits [Lock], so that call is already
+        // under the lock.
         if (locked.Contains(target) && !(context.ContainingSymbol as IMethodSymbol).SelfAndOverridden().Any(target.Is))
             context.ReportDiagnostic(Diagnostic.Create(Rule, context.Operation.Syntax.GetLocation(), target.Name));
     }
 
-    /// <summary>Includes the methods of interfaces, through which application services are usually called.</summary>
+    /// <summary>
+    /// Returns all methods that have or inherit [Lock], and the interface methods that they implement, because
+    /// application services are usually called through an interface.
+    /// </summary>
     private static ImmutableHashSet<ISymbol> FindLockedMethods(Compilation compilation, INamedTypeSymbol lockAttribute)
     {
         var assemblies = compilation.SourceModule.ReferencedAssemblySymbols.Append(compilation.Assembly)

@@ -7,10 +7,13 @@ using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
-/// <summary>Reports a handle that leaves the method to which it lends its lock.</summary>
+/// <summary>
+/// Reports a reentrant lock handle that leaves the method which acquired it, for example into a field or a background
+/// task.
+/// </summary>
 /// <remarks>
-/// The method that receives a handle can re-enter the lock until the handle is disposed. If it hands the handle to a
-/// task and acquires again, as a dispatcher loop does, all of those tasks hold the lock at once.
+/// The acquiring method can re-enter the lock until the handle is disposed. Suppose that a loop acquires a lock, passes
+/// the handle to a task, and acquires again. Each acquire then re-enters, and all of the tasks hold the lock at once.
 /// </remarks>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
@@ -49,7 +52,10 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
     private static IOperation? ArgumentAt(IInvocationOperation call, int position) =>
         call.Arguments.FirstOrDefault(argument => argument.Parameter?.Ordinal == position)?.Value;
 
-    /// <summary>A timeout of zero never re-enters, so "start the job unless it is running" is correct.</summary>
+    /// <summary>
+    /// Returns whether the acquire has a timeout of zero. Such an acquire never re-enters, so it is safe to pass its
+    /// handle to a task, as in "start the job unless it is running".
+    /// </summary>
     private static bool TriesOnce(IInvocationOperation call)
     {
         var timeout = ArgumentAt(call, 1);
@@ -59,7 +65,11 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
             || (timeout is IDefaultValueOperation && call.TargetMethod.Name.StartsWith("Try", StringComparison.Ordinal));
     }
 
-    /// <summary>False also if the request cannot be seen, such as a parameter: its author could not act on a warning.</summary>
+    /// <summary>
+    /// Returns whether the source code shows that the lock request is reentrant. If the request is built elsewhere,
+    /// such as a <c>LockRequest</c> parameter, returns false, because the author of this call could not fix the
+    /// warning.
+    /// </summary>
     private static bool IsReentrant(IOperation request) => request switch
     {
         { Type.SpecialType: SpecialType.System_String } => true,
@@ -77,7 +87,8 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
             _ => null,
         }));
 
-    // Works on syntax, because a field can be in another file, whose semantic model an analyzer must not request.
+    // Returns whether the expression creates a reentrant lock request. It looks only at syntax, because a field's
+    // initializer can be in another file, and an analyzer must not request the semantic model of another file.
     private static bool DescribesReentrant(SyntaxNode? expression) => expression switch
     {
         InterpolatedStringExpressionSyntax => true,

@@ -3,13 +3,19 @@ using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
-/// <summary>Follows the result of one acquire through the function that contains it.</summary>
+/// <summary>
+/// A data flow analysis that follows the handle of one acquire through its function, to find out whether the handle
+/// leaves the function.
+/// </summary>
 internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
 {
     private readonly IOperation? function = EnclosingFunction(acquire);
     private readonly List<ILocalSymbol> followed = [];
 
-    /// <summary>Whether other code may still have the handle when this function goes on or returns.</summary>
+    /// <summary>
+    /// Returns whether the handle is stored, captured, returned or passed on, so that other code may use it while the
+    /// acquiring code can still re-enter the lock.
+    /// </summary>
     public bool Escapes() => Escapes(acquire);
 
     private bool Escapes(IOperation value) => value.Parent switch
@@ -25,7 +31,8 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
             _ => assignment.Target is not IDiscardOperation,
         },
         IArgumentOperation argument => !EndsBeforeTheCallReturns(argument),
-        // The caller of an async method does not inherit its locks. A lambda's caller is unknown.
+        // Returning the handle from an async method is safe, because the caller cannot re-enter that method's locks. A
+        // return from a lambda is not reported, because its caller is unknown.
         IReturnOperation exit => exit.Kind == OperationKind.YieldReturn || function switch
         {
             ILocalFunctionOperation local => !local.Symbol.IsAsync,
@@ -49,7 +56,10 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         return isCaptured || own.Any(Escapes);
     }
 
-    /// <summary>A dispose under a condition, as in a catch block, leaves a path on which the handle is handed on.</summary>
+    /// <summary>
+    /// Returns whether this use of the variable disposes the handle on every path. A conditional dispose, as in a catch
+    /// block, does not count, because the handle can still escape on the other path.
+    /// </summary>
     private static bool AlwaysDisposes(IOperation use, ILocalSymbol local, IOperation origin)
     {
         while (use.Parent is { } parent && PassesOn(parent, use))
@@ -84,18 +94,25 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         _ => condition is ILocalReferenceOperation reference && reference.Local.Is(local),
     };
 
-    /// <summary>Whether the parent's result is still the handle, or the pending acquire.</summary>
+    /// <summary>
+    /// Returns whether the parent operation, such as an await or a cast, still evaluates to the same handle or pending
+    /// acquire.
+    /// </summary>
     private static bool PassesOn(IOperation parent, IOperation value) => parent switch
     {
         IAwaitOperation or IConversionOperation or ICoalesceOperation or IConditionalOperation => true,
         IArgumentOperation { Parent: IInvocationOperation call } => call.TargetMethod.Name == "ConfigureAwait",
-        // Not AsTask(): the handle of that task does not lend its lock.
+        // AsTask() is left out on purpose. Code that awaits that task cannot re-enter the lock, so its handle may
+        // safely leave the method.
         IInvocationOperation call => call.TargetMethod.Name is "ConfigureAwait" or "GetAwaiter" or "GetResult"
             && (call.Instance == value || value is IArgumentOperation),
         _ => false,
     };
 
-    /// <summary>An awaited method has finished with the handle, unless it is a container such as a channel.</summary>
+    /// <summary>
+    /// Returns whether the method that receives the handle is assumed not to keep it. This holds for an awaited call,
+    /// unless the parameter is generic, which suggests a container such as a channel.
+    /// </summary>
     private static bool EndsBeforeTheCallReturns(IArgumentOperation argument)
     {
         var call = argument.Parent;
@@ -112,7 +129,9 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         _ => null,
     };
 
-    /// <summary>The lambda or local function, or null in the body of the member itself.</summary>
+    /// <summary>
+    /// Returns the innermost lambda or local function around the operation, or null if there is none.
+    /// </summary>
     private static IOperation? EnclosingFunction(IOperation operation) =>
         Ancestors(operation).FirstOrDefault(ancestor => ancestor is IAnonymousFunctionOperation or ILocalFunctionOperation);
 

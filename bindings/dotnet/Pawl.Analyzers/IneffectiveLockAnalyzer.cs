@@ -6,7 +6,9 @@ using Microsoft.CodeAnalysis.Diagnostics;
 
 namespace Pawl.Analyzers;
 
-/// <summary>Reports [Lock] on a method that MVC never runs as an action, and that would therefore run unlocked.</summary>
+/// <summary>
+/// Reports [Lock] on a method that MVC never runs as an action, and that would therefore run unlocked.
+/// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
 {
@@ -18,7 +20,8 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
 
     public override void Initialize(AnalysisContext context)
     {
-        // The code in a .cshtml or .razor file counts as generated.
+        // Analyze generated code too, because the compiler treats the application's .cshtml and .razor files as
+        // generated.
         context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
         context.EnableConcurrentExecution();
         context.RegisterCompilationStartAction(start =>
@@ -49,13 +52,18 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
             context.ReportDiagnostic(Diagnostic.Create(Rule, context.Node.GetLocation(), what, fix));
     }
 
-    /// <summary>The rules of MVC's DefaultApplicationModelProvider.</summary>
+    /// <summary>
+    /// Returns whether MVC treats the method as an action. It follows the rules of MVC's
+    /// DefaultApplicationModelProvider.
+    /// </summary>
     private static bool IsAction(IMethodSymbol method, Compilation compilation) =>
         method is { MethodKind: MethodKind.Ordinary, DeclaredAccessibility: Accessibility.Public, IsStatic: false, IsGenericMethod: false }
         && !method.SelfAndOverridden().Any(each => HasMvcAttribute(each, "NonAction", compilation))
         && (IsController(method.ContainingType, compilation) || IsAbpAction(method, compilation));
 
-    /// <summary>The rules of MVC's ControllerFeatureProvider.</summary>
+    /// <summary>
+    /// Returns whether MVC treats the type as a controller. It follows the rules of MVC's ControllerFeatureProvider.
+    /// </summary>
     private static bool IsController(INamedTypeSymbol type, Compilation compilation)
     {
         var types = type.SelfAndBaseTypes().ToList();
@@ -65,7 +73,10 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
             || types.Any(each => HasMvcAttribute(each, "Controller", compilation));
     }
 
-    /// <summary>The rules of ABP's auto API controllers.</summary>
+    /// <summary>
+    /// Returns whether the ABP framework exposes this method of an application service as an action, through its auto
+    /// API controllers.
+    /// </summary>
     private static bool IsAbpAction(IMethodSymbol method, Compilation compilation) =>
         method.ContainingType is { TypeKind: TypeKind.Class } type && IsAbpService(type, compilation)
         && !type.SelfAndBaseTypes().Any(each => HasMvcAttribute(each, "NonController", compilation))
@@ -75,7 +86,10 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
         type.IsOrInherits(compilation.GetTypeByMetadataName("Volo.Abp.IRemoteService"))
         || type.IsOrInherits(compilation.GetTypeByMetadataName("Abp.Application.Services.IApplicationService"));
 
-    /// <summary>Such a service is called by a hand-written controller, so MVC never sees its attributes.</summary>
+    /// <summary>
+    /// Returns whether ABP's <c>[RemoteService(false)]</c> applies to a service or method. It is then not an action,
+    /// but is called by a hand-written controller, so MVC never sees its [Lock].
+    /// </summary>
     private static bool DisablesRemoteService(IEnumerable<ISymbol> selfAndAncestors) =>
         selfAndAncestors.SelectMany(symbol => symbol.GetAttributes())
             .FirstOrDefault(each => each.AttributeClass?.Name == "RemoteServiceAttribute") is { } attribute

@@ -2,6 +2,7 @@ using Microsoft.CodeAnalysis;
 
 namespace Pawl.Analyzers;
 
+/// <summary>Helpers that compare Roslyn symbols and walk their inheritance chains.</summary>
 internal static class Symbols
 {
     public static bool Is(this ISymbol? symbol, ISymbol? other) =>

@@ -16,17 +16,24 @@ public static class LockEndpointExtensions
     public static TBuilder WithLock<TBuilder>(this TBuilder builder, params string[] names)
         where TBuilder : IEndpointConventionBuilder => builder.WithLock(new LockAttribute(names));
 
-    /// <summary>Runs the requests of an endpoint or group under a lock whose name is computed for each request.</summary>
+    /// <summary>
+    /// Runs the requests of an endpoint or group under a lock whose name is computed for each request.
+    /// </summary>
     /// <remarks>It otherwise behaves as <see cref="WithLock{TBuilder}(TBuilder, string[])"/> does.</remarks>
     /// <param name="builder">The endpoint or group.</param>
-    /// <param name="name">Computes the name from the request and the bound arguments. Null or empty gives 400.</param>
+    /// <param name="name">
+    /// Computes the name from the request and the bound arguments. If it returns null or an empty string, the request
+    /// gets status 400.
+    /// </param>
     public static TBuilder WithLock<TBuilder>(this TBuilder builder, Func<EndpointFilterInvocationContext, string?> name)
         where TBuilder : IEndpointConventionBuilder => builder.WithLock(new LockAttribute(name));
 
     /// <summary>Runs the requests of an endpoint or group under a lock with the given options.</summary>
     /// <remarks>It otherwise behaves as <see cref="WithLock{TBuilder}(TBuilder, string[])"/> does.</remarks>
     /// <param name="builder">The endpoint or group.</param>
-    /// <param name="settings">The names and options, such as <c>new LockAttribute("lock:export") { Limit = 3 }</c>.</param>
+    /// <param name="settings">
+    /// The names and options, such as <c>new LockAttribute("lock:export") { Limit = 3 }</c>.
+    /// </param>
     public static TBuilder WithLock<TBuilder>(this TBuilder builder, LockAttribute settings)
         where TBuilder : IEndpointConventionBuilder
     {

@@ -10,11 +10,14 @@ using JsonOptions = Microsoft.AspNetCore.Http.Json.JsonOptions;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The HTTP reply for a refused request, or for one of pawl's exceptions. Immutable.</summary>
+/// <summary>
+/// The HTTP error reply for a request that did not get its lock, or that failed with one of pawl's exceptions.
+/// Immutable.
+/// </summary>
 /// <remarks>
-/// pawl sends it for an exception that the application does not handle. An exception filter or handler that handles
-/// all exceptions calls <see cref="From"/>, and uses the problem as its result or reads its properties.
-/// Result filters do not run for a problem. To change its format, set <see cref="LockReplyOptions.OnRejected"/>.
+/// pawl sends this reply if the application does not handle the exception. If your exception filter or handler catches
+/// all exceptions, call <see cref="From"/> there, and use the problem as the result or read its properties. MVC's
+/// result filters do not run for this reply. To change its format, set <see cref="LockReplyOptions.OnRejected"/>.
 /// </remarks>
 public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeActionResult
 {
@@ -26,19 +29,25 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
     private LockProblem(PawlException error, int status, string type, string title, string detail) =>
         (this.error, Status, Type, Title, Detail) = (error, status, type, title, detail);
 
-    /// <summary>400, 409 or 503.</summary>
+    /// <summary>
+    /// The HTTP status: 400 for an invalid lock name, 409 for a busy lock, and 503 for a store failure or a lost lock.
+    /// </summary>
     public int Status { get; }
 
     /// <summary>One of <see cref="LockProblemTypes"/>.</summary>
     public string Type { get; }
 
-    /// <summary>What has happened, for the client. It names no lock and no server.</summary>
+    /// <summary>
+    /// A short description of the error for the client. It reveals no lock name and no server address.
+    /// </summary>
     public string Title { get; }
 
-    /// <summary>What the client can do.</summary>
+    /// <summary>Advice for the client, such as "Try again later."</summary>
     public string Detail { get; }
 
-    /// <summary>The value of the header <c>Retry-After</c>. Null if repeating the request is useless or unsafe.</summary>
+    /// <summary>
+    /// The value of the header <c>Retry-After</c>. Null if repeating the request is useless or unsafe.
+    /// </summary>
     public TimeSpan? RetryAfter { get; private init; }
 
     int? IStatusCodeHttpResult.StatusCode => Status;
@@ -47,8 +56,9 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
 
     /// <summary>Gets the reply for an exception.</summary>
     /// <returns>
-    /// Null if the exception is not pawl's, or shows a bug in the application: a <see cref="LockUsageException"/>, or a
-    /// timeout behind the caller's own request.
+    /// The reply, or null if the exception is not pawl's or indicates a bug in the application. Such bugs are a
+    /// <see cref="LockUsageException"/> other than an invalid name, and a wait for a lock that the caller's own request
+    /// holds.
     /// </returns>
     public static LockProblem? From(Exception? exception) => exception switch
     {
@@ -70,8 +80,13 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
         _ => null,
     };
 
-    /// <summary>Sends problem details, or calls <see cref="LockReplyOptions.OnRejected"/>. Logs the cause of a 503.</summary>
-    /// <remarks>The reply for an exception drops all earlier headers. If the response has already started, it is cut off.</remarks>
+    /// <summary>
+    /// Sends problem details, or calls <see cref="LockReplyOptions.OnRejected"/>. Logs the cause of a 503.
+    /// </summary>
+    /// <remarks>
+    /// The reply for an exception discards all response headers that were set before. If the response has already
+    /// started, it is aborted instead, so that the client does not take it for a success.
+    /// </remarks>
     public Task ExecuteAsync(HttpContext httpContext)
     {
         ArgumentNullException.ThrowIfNull(httpContext);
@@ -79,8 +94,11 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
             return WriteDetailsAsync(httpContext);
         var (response, services) = (httpContext.Response, httpContext.RequestServices);
         var locks = httpContext.Features.Get<RequestLockSet>();
-        locks?.TakeLoss(error); // this reply reports it
-        locks?.Refusal = null; // a status code page can run the pipeline again
+        // Mark any loss as reported by this reply. Otherwise writing the reply would throw the loss again.
+        locks?.TakeLoss(error);
+        // Clear the pending error reply. A status code page can run the pipeline again, and its result must not be
+        // replaced.
+        locks?.Refusal = null;
         if (response.HasStarted)
         {
             (locks ?? throw error).LateFailure ??= error;
@@ -88,7 +106,8 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
         }
         if (Status == StatusCodes.Status503ServiceUnavailable || error is LockBusyException { IsOverThreadLimit: true })
             services.GetService<FailureLog>()?.Write(Status, error);
-        if (!isRefusal) // the failed work may have set a cookie or a location
+        // If the endpoint has run and failed, discard the headers that it set, such as a cookie or a location.
+        if (!isRefusal)
             response.Clear();
         response.ContentType = null;
         response.StatusCode = Status;
@@ -100,7 +119,10 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
             : WriteDetailsAsync(httpContext);
     }
 
-    /// <summary>The result of an endpoint that did not run.</summary>
+    /// <summary>
+    /// Creates the reply for an endpoint that did not run, because its lock was not acquired. This reply keeps the
+    /// response headers that are already set.
+    /// </summary>
     internal static LockProblem Refusal(PawlException reason)
     {
         var problem = From(reason)!;
@@ -119,7 +141,8 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
         };
         if (services.GetService<IProblemDetailsService>() is { } writers)
             await writers.TryWriteAsync(context);
-        // The result of that call does not tell: MVC's writer reports success for a controller that it ignores.
+        // Look at the response to see whether a writer has sent the problem. The result of TryWriteAsync is not
+        // reliable: MVC's writer reports success even for a controller for which it writes nothing.
         if (response.ContentType is not null || response.HasStarted)
             return;
         services.GetRequiredService<IOptions<ProblemDetailsOptions>>().Value.CustomizeProblemDetails?.Invoke(context);
@@ -131,6 +154,9 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
     Task IActionResult.ExecuteResultAsync(ActionContext context) => ExecuteAsync(context.HttpContext);
 }
 
-/// <summary>Lets an application without reflection, as under Native AOT, write and describe the problems.</summary>
+/// <summary>
+/// Source-generated JSON metadata for problem details. An application without reflection, as under Native AOT, needs it
+/// to send pawl's error replies and to describe them in OpenAPI.
+/// </summary>
 [JsonSerializable(typeof(ProblemDetails)), JsonSerializable(typeof(JsonElement))]
 internal sealed partial class ProblemJsonContext : JsonSerializerContext;

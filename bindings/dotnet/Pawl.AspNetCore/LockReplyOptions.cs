@@ -7,9 +7,9 @@ public sealed class LockReplyOptions
 {
     /// <summary>Writes the reply in the application's own format, in place of problem details.</summary>
     /// <remarks>
-    /// It is called for a refused request, and for a lock exception that the application does not handle. The status
-    /// and <c>Retry-After</c> are already set, and can be changed. To send the problem details after all, call
-    /// <see cref="LockProblem.ExecuteAsync"/>. Requests call it concurrently.
+    /// It is called when a request does not get its lock, and for a lock exception that the application does not
+    /// handle. The status and <c>Retry-After</c> are already set, and can be changed. To fall back to the standard
+    /// problem details, call <see cref="LockProblem.ExecuteAsync"/>. Several requests can call the delegate at once.
     /// </remarks>
     public Func<HttpContext, LockProblem, Task>? OnRejected { get; set; }
 }

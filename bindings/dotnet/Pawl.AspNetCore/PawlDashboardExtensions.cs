@@ -14,15 +14,19 @@ public static class PawlDashboardExtensions
 {
     /// <summary>Maps a live, read-only page of the store's locks, with their holders and waiters.</summary>
     /// <remarks>
-    /// The page itself has no data, and is open to everybody. It asks for a bearer token, or leads to the application's
-    /// sign-in. Outside the Development environment, the data gets 403 unless you call <c>RequireAuthorization</c> or
-    /// <c>AllowAnonymous</c> on the result, or a parent group requires a specific policy or role. All viewers share one
-    /// scan of the store, at most once a second.
+    /// The static page contains no lock data, and is open to everybody. To load the data, it asks for a bearer token,
+    /// or leads to the application's sign-in. Outside the Development environment, requests for the data get status 403
+    /// unless you call <c>RequireAuthorization</c> or <c>AllowAnonymous</c> on the result, or a parent group requires a
+    /// specific policy or role. All viewers share one scan of the store, which runs at most once a second.
     /// </remarks>
     /// <param name="endpoints">The application, or a group.</param>
     /// <param name="path">The path of the page, such as <c>"/locks"</c>.</param>
-    /// <param name="provider">The key that was passed to <c>AddKeyedPawl</c>. Null selects the provider of <c>AddPawl</c>.</param>
-    /// <param name="pattern">Shows only the locks that match this glob, such as <c>"lock:*"</c>, which makes a scan cheaper.</param>
+    /// <param name="provider">
+    /// The key that was passed to <c>AddKeyedPawl</c>. Null selects the provider of <c>AddPawl</c>.
+    /// </param>
+    /// <param name="pattern">
+    /// Shows only the locks that match this glob, such as <c>"lock:*"</c>, which makes a scan cheaper.
+    /// </param>
     /// <returns>A builder for all endpoints of the dashboard.</returns>
     /// <exception cref="InvalidOperationException">The provider is not registered.</exception>
     public static IEndpointConventionBuilder MapPawlDashboard(
@@ -47,7 +51,9 @@ public static class PawlDashboardExtensions
             Map(name, http => DashboardFiles.SendAsync(http, name)).AllowAnonymous();
         Map("api/locks", http => api.Value.SendLocksAsync(http));
         Map("api/doctor", http => api.Value.SendReportAsync(http));
-        Map("api/sign-in", Results.Redirect("../").ExecuteAsync); // the browser returns here from a sign-in page
+        // Visiting this protected URL triggers the application's sign-in. The browser then returns here, and is
+        // redirected to the dashboard.
+        Map("api/sign-in", Results.Redirect("../").ExecuteAsync);
         return group;
 
         IEndpointConventionBuilder Map(string route, RequestDelegate send) => group.MapGet(route, http =>
@@ -62,11 +68,20 @@ public static class PawlDashboardExtensions
         });
     }
 
-    /// <summary>A fallback policy, or a parent group's bare <c>RequireAuthorization()</c>, usually admits every customer.</summary>
+    /// <summary>
+    /// Returns whether the application has explicitly decided who may see the dashboard: by a rule on the dashboard
+    /// itself, or by a specific policy or role on a parent group.
+    /// </summary>
+    /// <remarks>
+    /// A fallback policy, or a parent group's <c>RequireAuthorization()</c> without arguments, does not count, because
+    /// it usually admits every signed-in customer.
+    /// </remarks>
     private static bool HasDeliberateAccessRule(EndpointMetadataCollection metadata)
     {
         var own = metadata.SkipWhile(item => item is not OwnMetadataStart).ToList();
-        if (metadata.GetMetadata<IAllowAnonymous>() is not null) // ASP.NET Core then ignores all policies
+        // AllowAnonymous overrides all policies. Accept it only if it was set on the dashboard itself, not on a parent
+        // group.
+        if (metadata.GetMetadata<IAllowAnonymous>() is not null)
             return own.Exists(item => item is IAllowAnonymous);
         return own.Exists(item => item is IAuthorizeData) || metadata.Any(item => item switch
         {
@@ -76,6 +91,9 @@ public static class PawlDashboardExtensions
         });
     }
 
-    /// <summary>In an endpoint's metadata, the items before this one come from the parent groups.</summary>
+    /// <summary>
+    /// A marker in an endpoint's metadata. The items before it come from parent groups, and those after it were set on
+    /// the dashboard itself.
+    /// </summary>
     private sealed class OwnMetadataStart;
 }

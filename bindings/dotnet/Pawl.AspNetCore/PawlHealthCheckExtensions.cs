@@ -9,7 +9,8 @@ public static class PawlHealthCheckExtensions
     /// <summary>Adds a health check that tries a lock once. A busy lock counts as healthy.</summary>
     /// <remarks>
     /// A store that replies but is not ready to grant locks, as in the recovery period after a failover, counts as
-    /// degraded. That state ends by itself, and would take all instances out of the load balancer at once.
+    /// degraded. That state ends by itself, and reporting it as unhealthy would take all instances out of the load
+    /// balancer at once.
     /// </remarks>
     /// <param name="builder">The result of <c>AddHealthChecks</c>.</param>
     /// <param name="name">The name of the check.</param>

@@ -3,7 +3,10 @@ using Microsoft.Extensions.Logging;
 
 namespace Pawl.DistributedLock;
 
-/// <summary>A lock, a semaphore, or one side of a reader-writer lock.</summary>
+/// <summary>
+/// Implements the DistributedLock library's interfaces on pawl, for a lock, a semaphore, or the read or write side of a
+/// reader-writer lock.
+/// </summary>
 internal sealed partial class AdaptedLock(ILockProvider locks, string name, LockRequest request)
     : IDistributedLock, IDistributedSemaphore
 {
@@ -28,7 +31,8 @@ internal sealed partial class AdaptedLock(ILockProvider locks, string name, Lock
     public IDistributedSynchronizationHandle Acquire(TimeSpan? timeout, CancellationToken cancellationToken) =>
         TryAcquire(timeout ?? Timeout.InfiniteTimeSpan, cancellationToken) ?? throw TimedOut();
 
-    // These two are not async: as in DistributedLock, an invalid argument throws before a task is returned.
+    // TryAcquireAsync and AcquireAsync are not async methods on purpose. As in DistributedLock, an invalid argument
+    // must throw at once, instead of failing the returned task.
     public ValueTask<IDistributedSynchronizationHandle?> TryAcquireAsync(
         TimeSpan timeout, CancellationToken cancellationToken) =>
         WrapAsync(locks.TryAcquireAsync(request, ToWait(timeout), cancellationToken));
@@ -36,7 +40,10 @@ internal sealed partial class AdaptedLock(ILockProvider locks, string name, Lock
     public ValueTask<IDistributedSynchronizationHandle> AcquireAsync(TimeSpan? timeout, CancellationToken cancellationToken) =>
         RequireAsync(TryAcquireAsync(timeout ?? Timeout.InfiniteTimeSpan, cancellationToken));
 
-    /// <summary>Accepts DistributedLock's range, which is wider than pawl's.</summary>
+    /// <summary>
+    /// Converts a DistributedLock timeout, which can be up to <c>int.MaxValue</c> ms, for pawl. A value above pawl's
+    /// limit of 7 days becomes infinite.
+    /// </summary>
     private static TimeSpan ToWait(TimeSpan timeout) => (long)timeout.TotalMilliseconds switch
     {
         < Timeout.Infinite or > int.MaxValue => throw new ArgumentOutOfRangeException(
@@ -59,9 +66,14 @@ internal sealed partial class AdaptedLock(ILockProvider locks, string name, Lock
     }
 
     /// <summary>
-    /// DistributedLock.Redis returns null in an outage, so its callers have no catch, and an exception would stop their
-    /// host. DistributedLock.Postgres throws. The address is always a URL, even if it was given as a connection string.
+    /// Returns whether the error is an outage of a Redis or Redlock store, which is reported as "not acquired" instead
+    /// of being thrown.
     /// </summary>
+    /// <remarks>
+    /// DistributedLock.Redis returns null in an outage, so its callers catch nothing, and an exception could stop their
+    /// host. DistributedLock.Postgres throws. Testing the scheme is enough, because the provider's address is always a
+    /// URL, even if it was given as a connection string.
+    /// </remarks>
     private static bool IsRedisOutage(LockStoreException error) =>
         error is { IsOutage: true, Provider.Address: var url }
         && (url.StartsWith("redis", StringComparison.Ordinal) || url.StartsWith("redlock", StringComparison.Ordinal));
@@ -81,7 +93,8 @@ internal sealed partial class AdaptedLock(ILockProvider locks, string name, Lock
     {
         private volatile bool disposed;
 
-        // As in DistributedLock, a leaked handle must not hold its lock for the life of the process.
+        // Release the lock if the handle is garbage-collected without being disposed, as DistributedLock does.
+        // Otherwise a leaked handle would hold its lock for the life of the process.
         ~Handle() => _ = handle.DisposeAsync().AsTask();
 
         public CancellationToken HandleLostToken =>

@@ -12,7 +12,9 @@ public static class PawlDistributedLockExtensions
     /// <see cref="IDistributedReaderWriterLockProvider"/> and <see cref="IDistributedSemaphoreProvider"/>.
     /// </summary>
     /// <param name="services">The application's services.</param>
-    /// <param name="url">A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>memory://</c>.</param>
+    /// <param name="url">
+    /// A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>memory://</c>.
+    /// </param>
     /// <param name="configure">
     /// Changes the prefix or the lease. WaitTimeout and MaxHold do not apply to these interfaces.
     /// </param>
@@ -21,7 +23,8 @@ public static class PawlDistributedLockExtensions
         services.AddPawl(url, configure).AddPawlDistributedLock();
 
     /// <summary>
-    /// Registers DistributedLock's three provider interfaces, on the store of a separate <c>AddPawl</c> call.
+    /// Registers DistributedLock's three provider interfaces. They use the store that you register separately with
+    /// <c>AddPawl</c>.
     /// </summary>
     public static IServiceCollection AddPawlDistributedLock(this IServiceCollection services) => services
         .AddSingleton<IDistributedLockProvider, PawlDistributedSynchronizationProvider>()

@@ -16,7 +16,8 @@ namespace Pawl.DistributedLock;
 public sealed class PawlDistributedSynchronizationProvider(ILockProvider locks)
     : IDistributedLockProvider, IDistributedReaderWriterLockProvider, IDistributedSemaphoreProvider
 {
-    private const int MaxNameBytes = 256; // what the longest prefix leaves
+    // The longest name that still fits into pawl's limit of 512 bytes together with the longest possible prefix.
+    private const int MaxNameBytes = 256;
     private const string HashPrefix = "sha256:";
 
     private readonly ILockProvider locks = locks ?? throw new ArgumentNullException(nameof(locks));
@@ -35,7 +36,9 @@ public sealed class PawlDistributedSynchronizationProvider(ILockProvider locks)
     public IDistributedReaderWriterLock CreateReaderWriterLock(string name)
     {
         ArgumentNullException.ThrowIfNull(name);
-        var key = name + ".rw"; // as in DistributedLock.Redis, it is independent of the plain lock of that name
+        // The suffix keeps a reader-writer lock independent of the plain lock with the same name, as in
+        // DistributedLock.Redis.
+        var key = name + ".rw";
         return new AdaptedReaderWriterLock(
             new(locks, name, CreateRequest(key, shared: true)), new(locks, name, CreateRequest(key)));
     }
@@ -48,7 +51,11 @@ public sealed class PawlDistributedSynchronizationProvider(ILockProvider locks)
         MaxHold = Timeout.InfiniteTimeSpan,
     };
 
-    /// <summary>Keeps an ordinary name, so that the lock also excludes DistributedLock.Redis. Hashes any other.</summary>
+    /// <summary>
+    /// Maps any string to a valid pawl lock name. An ordinary name is unchanged, so that pawl and DistributedLock.Redis
+    /// use the same key and exclude each other. A name that is empty, too long, reserved or not valid text is replaced
+    /// by its hash.
+    /// </summary>
     private static string ToStoreName(string name)
     {
         ArgumentNullException.ThrowIfNull(name);

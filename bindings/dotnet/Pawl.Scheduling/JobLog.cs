@@ -2,7 +2,7 @@ using Microsoft.Extensions.Logging;
 
 namespace Pawl.Scheduling;
 
-/// <summary>The events of the category "Pawl.Scheduling".</summary>
+/// <summary>The log messages of the logger category "Pawl.Scheduling".</summary>
 internal static partial class JobLog
 {
     [LoggerMessage(40, LogLevel.Information, "Job {LockName} runs next at {DueTime:yyyy-MM-dd HH:mm:ss zzz} (time zone {TimeZone})")]

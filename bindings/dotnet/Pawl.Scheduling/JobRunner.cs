@@ -6,13 +6,18 @@ namespace Pawl.Scheduling;
 /// <summary>Starts an <see cref="OccurrenceRunner"/> at each due time of one job.</summary>
 internal sealed class JobRunner(JobServices services, Schedule schedule) : BackgroundService
 {
-    // A timer notices neither a change of the clock nor a suspend.
+    // Read the clock again at least this often. One long timer would miss the due time if the system clock were changed
+    // or the machine were suspended.
     private static readonly TimeSpan LongestSleep = TimeSpan.FromSeconds(1);
-    // Lets a canceled job roll back and release its lock before the process exits. Otherwise the lock is left to expire.
+
+    // How long the shutdown waits for a job after canceling it, so that the job can roll back and release its lock. If
+    // the job takes longer, its lock is left to expire.
     private static readonly TimeSpan CleanupTimeout = TimeSpan.FromSeconds(1);
 
     private readonly CancellationTokenSource abort = new();
-    private Occurrence upcoming = null!; // set at the start
+
+    // The next occurrence to run. StartAsync sets the first one.
+    private Occurrence upcoming = null!;
 
     public override Task StartAsync(CancellationToken cancellationToken)
     {
@@ -23,7 +28,10 @@ internal sealed class JobRunner(JobServices services, Schedule schedule) : Backg
         return base.StartAsync(cancellationToken);
     }
 
-    /// <summary>No instance repeats a canceled run, so a running job gets the host's whole shutdown timeout.</summary>
+    /// <summary>
+    /// Waits for a running job until the host's shutdown timeout, and only then cancels it. The job gets all of that
+    /// time because no other instance would repeat a canceled run.
+    /// </summary>
     public override async Task StopAsync(CancellationToken cancellationToken)
     {
         await base.StopAsync(cancellationToken).ConfigureAwait(false);
@@ -33,7 +41,8 @@ internal sealed class JobRunner(JobServices services, Schedule schedule) : Backg
 
     protected override async Task ExecuteAsync(CancellationToken stoppingToken)
     {
-        // The host stops this service only after the web server has drained. Until then, it must not start runs that it cannot finish.
+        // Stop starting runs as soon as the shutdown begins. The host cancels stoppingToken only after the web server
+        // has finished its requests, and a run that started during that time might not be able to finish.
         using var shutdown = CancellationTokenSource.CreateLinkedTokenSource(
             stoppingToken, services.Root.GetService<IHostApplicationLifetime>()?.ApplicationStopping ?? default);
         stoppingToken = shutdown.Token;

@@ -22,7 +22,9 @@ internal sealed class JobServices
     public TimeProvider Time { get; }
     public ILockProvider Locks { get; }
 
-    /// <summary>Resolves one of pawl's services for the job's provider.</summary>
+    /// <summary>
+    /// Resolves one of pawl's services, as a keyed service if the job uses a provider from <c>AddKeyedPawl</c>.
+    /// </summary>
     public T? Find<T>(IServiceProvider services) =>
         providerKey is null ? services.GetService<T>() : services.GetKeyedService<T>(providerKey);
 }

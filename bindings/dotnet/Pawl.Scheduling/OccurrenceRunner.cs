@@ -4,20 +4,31 @@ using static Pawl.Scheduling.StartRecord;
 
 namespace Pawl.Scheduling;
 
-/// <summary>Runs one occurrence of a job, unless another instance starts it first. It always logs an outcome.</summary>
+/// <summary>
+/// Runs a job for one occurrence (one due time of its schedule), unless another instance of the application starts that
+/// run first. It always logs the outcome.
+/// </summary>
 /// <remarks>
+/// These rules make the run start once among all instances:
 /// <list type="number">
-/// <item>An instance reserves the occurrence, acquires the job's lock, and then writes the <see cref="StartRecord"/>.</item>
-/// <item>It starts the work only when the store has that record. Otherwise another instance could repeat the run.</item>
-/// <item>The other instances wait for the reservation. They give up only when they see the record.</item>
+/// <item>An instance reserves the occurrence by acquiring a lock that is named after the due time. It then acquires the
+/// job's lock, and converts the reservation into a <see cref="StartRecord"/>.</item>
+/// <item>It starts the job only after the store has confirmed that record. Otherwise another instance could repeat the
+/// run.</item>
+/// <item>The other instances keep waiting for the reservation until they see the record, so one of them takes over if
+/// the first instance fails before writing it.</item>
 /// <item>An instance that has seen no record by the deadline reports the occurrence as missed.</item>
 /// </list>
 /// </remarks>
 internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, Occurrence occurrence)
 {
-    // A wait reports why it fails only at its timeout. The next wait follows after the delay.
+    // Wait for a lock in steps of at most LongestWait, with RetryDelay between them. An acquire reports why it failed
+    // only at its timeout, so one long wait could not log why the job is delayed.
     private static readonly TimeSpan LongestWait = TimeSpan.FromSeconds(5), RetryDelay = TimeSpan.FromSeconds(0.2);
-    // If the store loses the record before all instances have read it, the run repeats. So the first reads come early.
+
+    // The range of the growing delay between reads of the start record, which shows that another instance has started
+    // the run. The first reads come early: if the store loses the record before this instance has seen it, the job runs
+    // twice.
     private static readonly TimeSpan FirstPollDelay = TimeSpan.FromMilliseconds(10), LongestPollDelay = TimeSpan.FromSeconds(1);
 
     private readonly ILogger logger = services.Logger;
@@ -29,6 +40,7 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
 
     private TimeSpan NextWait => Schedule.Clamp(TimeLeft, TimeSpan.Zero, LongestWait);
 
+    /// <summary>Competes for the occurrence, runs the job if this instance wins, and logs the outcome.</summary>
     /// <param name="stopping">Canceled when the shutdown begins.</param>
     /// <param name="abort">Canceled at the host's shutdown timeout.</param>
     public async Task RunAsync(CancellationToken stopping, CancellationToken abort)
@@ -53,7 +65,10 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         await polling.ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
     }
 
-    /// <summary>Ends the wait for the reservation, which a record would block for its whole minimum hold.</summary>
+    /// <summary>
+    /// Polls the store until some instance has recorded the start of the run. If it is another instance, cancels this
+    /// instance's wait for the occurrence's lock, which stays taken for its whole minimum hold time.
+    /// </summary>
     private async Task PollRecordAsync(CancellationToken ended)
     {
         var delay = FirstPollDelay;
@@ -73,7 +88,10 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         return author;
     }
 
-    /// <summary>Retries the locks, but never the work.</summary>
+    /// <summary>
+    /// Tries to start the run until it starts here or elsewhere, or its deadline passes. Only lock operations are
+    /// retried. A job that has started is never run again.
+    /// </summary>
     private async Task RetryUntilDeadlineAsync(CancellationToken stopping, CancellationToken abort)
     {
         var author = Author.Nobody;
@@ -95,7 +113,8 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
             }
         }
 
-        // The other instances give up when they see this instance's record, so a shutdown must not drop the run then.
+        // Normally, stop trying when the shutdown begins. But once this instance may have written the start record, the
+        // other instances give up and nobody else runs the job, so keep trying until the shutdown timeout.
         CancellationToken GiveUpToken() => record.MayBeOwn ? abort : stopping;
     }
 
@@ -118,7 +137,8 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         hasStarted = true;
         logger.JobStarting(schedule.Name, occurrence.Due);
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(handle.LostToken, abort);
-        // A job that ignores its token ends with the process, and would leave no log entry.
+        // Log at the moment of the shutdown timeout. A job that ignores its token is killed with the process, and would
+        // otherwise leave no log entry.
         using var onAbort = abort.Register(() => logger.JobAborted(schedule.Name, occurrence.Due));
         try
         {
@@ -129,10 +149,13 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         }
         catch (OperationCanceledException) when (handle.LostToken.IsCancellationRequested)
         {
-            // The exception below says why the lock was lost.
+            // The job was canceled because its lock was lost. ThrowIfLost below replaces this exception with one that
+            // gives the reason.
         }
         if (handle.LostToken.IsCancellationRequested)
             handle.ThrowIfLost();
-        abort.ThrowIfCancellationRequested(); // a loop that returns at the cancellation has not finished its work
+        // A job may return normally when the shutdown cancels it. Report that as a failure, because its work may be
+        // incomplete.
+        abort.ThrowIfCancellationRequested();
     }
 }

@@ -4,14 +4,23 @@ using Cronos;
 
 namespace Pawl.Scheduling;
 
-/// <summary>One due time, and its two locks.</summary>
-/// <param name="Due">When it should start.</param>
+/// <summary>One due time of a scheduled job, and the two locks that its run needs.</summary>
+/// <param name="Due">When the run should start.</param>
 /// <param name="Next">When the following occurrence should start.</param>
-/// <param name="StartRecord">Names the due time. Its minimum hold keeps other instances from repeating the occurrence.</param>
-/// <param name="JobLock">Names only the job. It is held during the work, and keeps two occurrences from overlapping.</param>
+/// <param name="StartRecord">
+/// The lock that is named after the job and the due time. It stays taken for its minimum hold time, which keeps other
+/// instances from repeating the run.
+/// </param>
+/// <param name="JobLock">
+/// The lock that is named after the job alone. It is held during the work, so that the runs of two due times cannot
+/// overlap.
+/// </param>
 internal sealed record Occurrence(DateTimeOffset Due, DateTimeOffset Next, LockRequest StartRecord, LockRequest JobLock)
 {
-    /// <summary>From this time on, a missing record proves nothing: that of an instance whose clock is ahead may have expired.</summary>
+    /// <summary>
+    /// The latest safe time to start the run. After it, a missing start record no longer proves that nobody has run the
+    /// job: an instance whose clock is ahead may have written the record so early that it has expired.
+    /// </summary>
     public DateTimeOffset RecordDeadline => Due + StartRecord.MinHold!.Value / 2;
 
     /// <summary>When the instances stop trying to start the occurrence.</summary>
@@ -21,7 +30,8 @@ internal sealed record Occurrence(DateTimeOffset Due, DateTimeOffset Next, LockR
 /// <summary>A job's validated settings, and the occurrences that follow from them.</summary>
 internal sealed partial class Schedule
 {
-    private const int MaxNameBytes = 480; // leaves room for the due time
+    // Less than the 512 bytes of a lock name, because the start record's name appends the due time.
+    private const int MaxNameBytes = 480;
     private static readonly TimeSpan Minute = TimeSpan.FromMinutes(1), Hour = TimeSpan.FromHours(1), LongestHold = TimeSpan.FromDays(30);
 
     private readonly CronExpression expression;
@@ -45,7 +55,8 @@ internal sealed partial class Schedule
         try
         {
             expression = CronExpression.Parse(cron, fields.Length == 6 ? CronFormat.IncludeSeconds : CronFormat.Standard);
-            After(DateTimeOffset.UnixEpoch); // also checks the hold times
+            // Compute one occurrence now, so that an impossible date or an invalid hold time throws at registration.
+            After(DateTimeOffset.UnixEpoch);
         }
         catch (FormatException error)
         {
@@ -65,15 +76,22 @@ internal sealed partial class Schedule
         var record = new LockRequest($"{Name}:{due.UtcDateTime:s}Z")
         {
             MinHold = Options.MinHold ?? Clamp(2 * (next - due), Minute, Hour),
-            MaxHold = Timeout.InfiniteTimeSpan, // the provider's own could end a reservation that waits for the previous run
+            // This lock is held while the instance waits for the previous run to end. The provider's default maximum
+            // hold time could end it during that wait.
+            MaxHold = Timeout.InfiniteTimeSpan,
             Reentrant = false,
         };
-        // Twice the interval would be too long before a gap: a run that hangs on Friday evening would last until Wednesday.
+        // By default, a run may last until the occurrence after the next one. Twice the time to the next occurrence
+        // would be too long for a weekday schedule: a run that hangs on Friday evening would keep the lock until
+        // Wednesday.
         var maxHold = Options.MaxHold ?? Clamp(DueAfter(next) - due, Hour, LongestHold);
         return new(due, next, record, new(Name) { MaxHold = maxHold });
     }
 
-    /// <summary>A number after '#' or '/' is a count, and means the same in Quartz.</summary>
+    /// <summary>
+    /// Matches a weekday that is written as a number, which means different days in cron and in Quartz. A number after
+    /// '#' or '/' does not match, because it is a count, and means the same in both.
+    /// </summary>
     [GeneratedRegex("(^|[,-])[0-9]")]
     private static partial Regex NumericWeekday();
 

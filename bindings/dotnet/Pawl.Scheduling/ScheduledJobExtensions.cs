@@ -8,20 +8,35 @@ namespace Microsoft.Extensions.DependencyInjection;
 /// <summary>Runs a job on a schedule, on one instance of the application.</summary>
 public static class ScheduledJobExtensions
 {
-    /// <summary>Runs each occurrence of a schedule once, however many instances are running.</summary>
+    /// <summary>
+    /// Runs a job once at each time of a cron schedule, however many instances of the application are running.
+    /// </summary>
     /// <remarks>
-    /// An occurrence starts late if the previous run has not ended, or if the store is unavailable. It is logged as missed
-    /// when the next one is due, or after half of <see cref="ScheduledJobOptions.MinHold"/>. A run that has started is
-    /// never retried. The clock is the registered <see cref="TimeProvider"/>, if there is one. A store without
-    /// a minimum hold time stops the host at start-up. An outage does not.
+    /// <para>
+    /// A run starts late if the previous run has not ended, or if the store is unavailable. It is logged as missed if
+    /// it has not started when the next run is due, or after half of <see cref="ScheduledJobOptions.MinHold"/>. A run
+    /// that has started is never retried. The clock is the registered <see cref="TimeProvider"/>, if there is one.
+    /// </para>
+    /// <para>
+    /// If the store does not support a minimum hold time, the host fails at start-up. A store outage does not prevent
+    /// the start.
+    /// </para>
     /// </remarks>
     /// <typeparam name="TJob">The job. Unless it is registered already, it becomes a scoped service.</typeparam>
-    /// <param name="services">The application's services, with <c>AddPawl</c>.</param>
-    /// <param name="name">The lock name: up to 480 UTF-8 bytes. Each occurrence also locks this name followed by its time.</param>
-    /// <param name="cron">Five fields, such as <c>"0 2 * * *"</c>, or six that begin with the second. By default in UTC.</param>
+    /// <param name="services">The application's services. <c>AddPawl</c> must be called on them too.</param>
+    /// <param name="name">
+    /// The job's lock name: up to 480 UTF-8 bytes. Each run also takes a second lock, whose name is this name followed
+    /// by the due time.
+    /// </param>
+    /// <param name="cron">
+    /// A cron expression with five fields, such as <c>"0 2 * * *"</c>, or with six, of which the first is the second.
+    /// The default time zone is UTC.
+    /// </param>
     /// <param name="configure">Sets the time zone, the hold times or the provider.</param>
     /// <exception cref="ArgumentException">The name, the expression or an option is invalid.</exception>
-    /// <exception cref="InvalidOperationException">Another job has the same name, and would take its occurrences.</exception>
+    /// <exception cref="InvalidOperationException">
+    /// Another job has the same name. When both were due, only one of them would run.
+    /// </exception>
     public static IServiceCollection AddScheduledJob<[DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)] TJob>(
         this IServiceCollection services, string name, string cron, Action<ScheduledJobOptions>? configure = null)
         where TJob : class, IScheduledJob

@@ -1,20 +1,23 @@
 namespace Pawl.Scheduling;
 
-/// <summary>The settings of one scheduled job. All instances must use the same.</summary>
+/// <summary>The settings of one scheduled job. They must be the same on all instances of the application.</summary>
 public sealed class ScheduledJobOptions
 {
-    /// <summary>The time zone of the cron expression. Default: UTC, so that the settings of a server do not matter.</summary>
+    /// <summary>
+    /// The time zone of the cron expression. Default: UTC, so that the settings of a server do not matter.
+    /// </summary>
     public TimeZoneInfo TimeZone { get; set; } = TimeZoneInfo.Utc;
 
     /// <summary>
-    /// How long the store remembers that an occurrence was started: 1 s to 30 days. Half of it is allowed for a late
-    /// start, and half for clock skew. Default: twice the time to the next occurrence, within 1 minute to 1 hour.
+    /// How long the store remembers that a run was started, so that no other instance repeats it: 1 s to 30 days. A run
+    /// may start late by up to half of this time, and the other half allows for clock skew between instances. Default:
+    /// twice the time to the next run, but at least 1 minute and at most 1 hour.
     /// </summary>
     public TimeSpan? MinHold { get; set; }
 
     /// <summary>
-    /// When a run is canceled: 100 ms to 30 days, or <see cref="Timeout.InfiniteTimeSpan"/>. Default: the time
-    /// until the occurrence after the next one, within 1 hour to 30 days.
+    /// How long a run may take before it is canceled: 100 ms to 30 days, or <see cref="Timeout.InfiniteTimeSpan"/>.
+    /// Default: the time until the run after the next one is due, but at least 1 hour and at most 30 days.
     /// </summary>
     public TimeSpan? MaxHold { get; set; }
 

@@ -1,21 +1,31 @@
 namespace Pawl.Scheduling;
 
-/// <summary>The lock that is named after one occurrence. In its minimum hold, it proves that an instance has started the run.</summary>
+/// <summary>
+/// The record in the store that some instance has started the run of one due time. It is a lock, named after the job
+/// and that time, which has been released but stays taken for its minimum hold time.
+/// </summary>
 /// <remarks>
 /// The lock is first acquired without a minimum hold, as a reservation. An instance that gives up after that leaves no
 /// record behind, so another one can still run the occurrence.
 /// </remarks>
 internal sealed class StartRecord(ILockProvider locks, LockRequest request)
 {
-    // A decorator can rename a lock or choose its store. Then only the result of an acquire shows where the record is.
+    // The store and lock name under which to read the record. A decorator of ILockProvider can rename a lock or choose
+    // its store, so with a decorator this is null until the result of an acquire reveals them.
     private volatile Location? location = locks is LockProvider store ? new(store, request.ToString()) : null;
     private volatile string? writtenOwner;
 
     public enum Author { Nobody, ThisInstance, AnotherInstance }
 
-    /// <summary>True once this instance has begun to write the record. The other instances may have given up since.</summary>
+    /// <summary>
+    /// True once this instance has begun to write the record. Other instances may then have seen it and given up, so
+    /// this instance is responsible for the run.
+    /// </summary>
     public bool MayBeOwn => writtenOwner is not null;
 
+    /// <summary>
+    /// Reserves the run for this instance, by acquiring the record's lock without a minimum hold time.
+    /// </summary>
     /// <exception cref="LockBusyException">Another instance has the reservation, or the record exists.</exception>
     public async Task<ILockHandle> ReserveAsync(TimeSpan timeout, CancellationToken cancellationToken)
     {
@@ -30,20 +40,34 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
         }
     }
 
-    /// <summary>Converts the reservation into the record: it re-enters with the minimum hold, and releases both handles.</summary>
-    /// <returns>Whether the store has confirmed that. If not, the lock may end with its lease, and leave no record.</returns>
+    /// <summary>
+    /// Writes the record: re-enters the reserved lock with the minimum hold time, and then releases both handles, so
+    /// that only the minimum hold keeps the lock.
+    /// </summary>
+    /// <returns>
+    /// Whether the store has confirmed both releases. If not, the lock may expire with its lease and leave no record,
+    /// so the job must not start yet.
+    /// </returns>
     public async Task<bool> WriteAsync(ILockHandle reservation, CancellationToken cancellationToken)
     {
         var reentry = await locks.TryAcquireAsync(request with { Owner = reservation.Owner }, TimeSpan.Zero, cancellationToken)
             ?? throw new LockBusyException($"lock '{request}' was lost, or a decorator of ILockProvider does not pass on LockRequest.Owner");
-        LockHandle?[] handles = [LockHandle.Of(reentry), LockHandle.Of(reservation)]; // null for a mock
+        // An element is null if the provider is a mock. Its release then counts as confirmed.
+        LockHandle?[] handles = [LockHandle.Of(reentry), LockHandle.Of(reservation)];
         if (handles[0] is { } granted)
             (location, writtenOwner) = (new(granted.Provider, granted.Name), granted.Owner.ToString());
         await Task.WhenAll(reentry.DisposeAsync().AsTask(), reservation.DisposeAsync().AsTask());
         return handles.All(handle => handle?.IsReleaseConfirmed != false);
     }
 
-    /// <summary>An ordinary holder proves nothing: it can be a reservation, a grant whose reply was lost, or a split vote.</summary>
+    /// <summary>
+    /// Returns which instance has written the record. Returns <c>Nobody</c> if there is no record, or it cannot be
+    /// read.
+    /// </summary>
+    /// <remarks>
+    /// Only a lock in the state <c>MinHold</c> counts as a record. An ordinary holder does not prove that the run has
+    /// started: it can be a reservation, a grant whose reply was lost, or a Redlock attempt without a majority.
+    /// </remarks>
     public async Task<Author> ReadAuthorAsync(CancellationToken cancellationToken)
     {
         try
@@ -53,8 +77,9 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
                 return Author.Nobody;
             return holder.Owner == writtenOwner ? Author.ThisInstance : Author.AnotherInstance;
         }
-        catch (PawlException) // acquiring the same lock meets this error too, and reports it
+        catch (PawlException)
         {
+            // The error need not be reported here: the acquire of the same lock gets it too, and logs it.
             return Author.Nobody;
         }
     }

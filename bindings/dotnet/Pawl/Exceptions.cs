@@ -6,24 +6,41 @@ public abstract class PawlException : Exception
     /// <summary>Creates an exception with a message and an optional cause.</summary>
     protected PawlException(string message, Exception? innerException) : base(message, innerException) { }
 
-    /// <summary>The lock concerned, or null. The names of a multi-key lock are separated by commas.</summary>
+    /// <summary>
+    /// The name of the lock that the error is about, or null if it is not about a lock. The names of a multi-key lock
+    /// are separated by commas.
+    /// </summary>
     public string? LockName { get; init; }
 
-    /// <summary>The provider whose acquire has failed, even behind a decorator. Null for any other call.</summary>
+    /// <summary>
+    /// The provider whose acquire threw this exception, or null if it did not come from an acquire. It identifies the
+    /// real provider even if the caller only has a decorator of <see cref="ILockProvider"/>.
+    /// </summary>
     internal LockProvider? Provider { get; set; }
 }
 
-/// <summary>Another owner held the lock for the whole timeout. An outage is never reported this way.</summary>
+/// <summary>
+/// The lock was not acquired, because another owner held it for the whole timeout. A store outage throws
+/// <see cref="LockStoreException"/> instead.
+/// </summary>
 public sealed class LockBusyException(string message, Exception? innerException = null)
     : PawlException(message, innerException)
 {
-    /// <summary>The minimum hold time of the request that was refused, if it has one.</summary>
+    /// <summary>
+    /// The minimum hold time of the lock request, if it has one. The HTTP reply sends it as <c>Retry-After</c>.
+    /// </summary>
     internal TimeSpan? MinHold { get; set; }
 
-    /// <summary>The caller waited for its own request or job. A client's retry would fail again, so the reply is not 409.</summary>
+    /// <summary>
+    /// True if the caller waited for a lock that its own HTTP request or job holds. That is a bug in the application,
+    /// and a retry by the client would fail again, so the exception is not converted to status 409.
+    /// </summary>
     internal bool IsHeldByCaller { get; private init; }
 
-    /// <summary><c>RunAndHold</c> could not wait. The reply is an ordinary 409, so the reason must be logged.</summary>
+    /// <summary>
+    /// True if <c>RunAndHold</c> did not wait for the busy lock, because too many threads were already waiting. The
+    /// client only sees an ordinary 409, so this cause is logged for the operator.
+    /// </summary>
     internal bool IsOverThreadLimit { get; init; }
 
     internal static LockBusyException For(LockRequest request, string? detail = null) =>
@@ -33,10 +50,20 @@ public sealed class LockBusyException(string message, Exception? innerException 
             MinHold = request.MinHold > TimeSpan.Zero ? request.MinHold : null,
         };
 
-    /// <summary>A retry can succeed, because the other task may itself have waited for a competitor.</summary>
+    /// <summary>
+    /// Creates the exception for a caller that timed out while a parallel task of the same request or job had the lock.
+    /// </summary>
+    /// <remarks>
+    /// This counts as ordinary contention, not as a bug. The parallel task may have been slow only because it waited
+    /// for another request, so a retry can succeed.
+    /// </remarks>
     internal static LockBusyException BehindParallelTask(LockRequest request) => For(request, "another task or scope of the same request"
         + " or job holds it. A call does not re-enter after an async helper has returned the handle, or after a yield return");
 
+    /// <summary>
+    /// Creates the exception for a caller that waited for a lock of its own request or job, which it could not
+    /// re-enter.
+    /// </summary>
     internal static LockBusyException BehindCaller(LockRequest request) =>
         new($"Lock '{request}' is busy: its own request or job holds it. Another scope gets the lock only after the holder's"
             + " scope has ended, so do this work in that scope. A call with Reentrant = false or a timeout of zero never re-enters.")
@@ -66,7 +93,7 @@ public enum LockLossReason
     /// <summary>The store was unreachable, or rejected the renewals.</summary>
     Unreachable,
 
-    /// <summary>The maximum hold time is reached.</summary>
+    /// <summary>The lock was held for its maximum hold time, <see cref="PawlOptions.MaxHold"/>.</summary>
     MaxHold,
 
     /// <summary>The lock was force-released.</summary>
@@ -75,7 +102,10 @@ public enum LockLossReason
     /// <summary>The provider was disposed. The lock stays in the store until its lease ends.</summary>
     ProviderDisposed,
 
-    /// <summary>The database rejected the holder: its <see cref="Fence"/> lacks the latest claim, or <c>AssertHeld</c> failed.</summary>
+    /// <summary>
+    /// A fencing check in the database rejected the holder. Either its <see cref="Fence"/> does not have the latest
+    /// claim on the resource, or <c>AssertHeld</c> failed.
+    /// </summary>
     Fenced,
 }
 
@@ -83,14 +113,22 @@ public enum LockLossReason
 public class LockStoreException(string message, Exception? innerException = null)
     : PawlException(message, innerException)
 {
-    /// <summary>False if the store has replied with an error that does not pass by itself, such as a lack of memory.</summary>
+    /// <summary>
+    /// True if the store is temporarily unavailable. False if the error does not go away by itself, for example because
+    /// the store is out of memory or denies access.
+    /// </summary>
     internal bool IsOutage { get; init; }
 
-    /// <summary>The store is reachable, but grants no locks yet, as in a recovery period.</summary>
+    /// <summary>
+    /// True if the store is reachable, but grants no locks yet. An example is the recovery period after a Redis
+    /// failover, in which the previous holders restore their locks.
+    /// </summary>
     internal bool IsNotReady { get; init; }
 }
 
-/// <summary>The credentials are wrong, a permission is missing, or the address has a wrong database or TLS setting.</summary>
+/// <summary>
+/// The credentials are wrong, a permission is missing, or the address has a wrong database or TLS setting.
+/// </summary>
 public sealed class LockAccessDeniedException(string message, Exception? innerException = null)
     : LockStoreException(message, innerException);
 

@@ -25,8 +25,15 @@ public enum SqlDialect
 
 /// <summary>Makes a SQL database reject the writes of a holder that has lost its lock. Immutable.</summary>
 /// <remarks>
-/// Claim before reading, and check in the transaction that writes. The methods do not commit. They open a closed
-/// connection, and close it again. Errors of the database pass through as <see cref="DbException"/>.
+/// <para>
+/// Call <c>Claim</c> before you read the data. It records the holder's fencing token in the table pawl_fence. Then call
+/// <c>Check</c> in the transaction that writes. The check fails if a later holder has claimed the resource in the
+/// meantime.
+/// </para>
+/// <para>
+/// The methods do not commit. If the connection is closed, they open it and close it again. Database errors pass
+/// through as <see cref="DbException"/>.
+/// </para>
 /// </remarks>
 public sealed class Fence
 {
@@ -34,11 +41,12 @@ public sealed class Fence
     private readonly string resource, owner;
     private readonly long token;
 
-    /// <summary>Describes the claim of one holder. Does not contact the database.</summary>
-    /// <param name="handle">The hold of an exclusive lock.</param>
+    /// <summary>Creates a fence for one lock holder and one resource. Does not contact the database.</summary>
+    /// <param name="handle">The handle of an exclusive lock.</param>
     /// <param name="resource">
     /// The name of the protected data, at most 512 UTF-8 bytes. Default: <see cref="ILockHandle.Name"/>. All writers of
-    /// a resource must use the same lock. A name of a multi-key lock selects that name's token.
+    /// a resource must use the same lock. If the resource is one of the names of a multi-key lock, the fence uses the
+    /// fencing token of that name.
     /// </param>
     /// <exception cref="ArgumentException">The handle is a reader or a permit of a semaphore.</exception>
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
@@ -58,14 +66,19 @@ public sealed class Fence
         token = request?.Names.Contains(this.resource) == true ? handle.GetFencingToken(this.resource) : handle.FencingToken;
     }
 
-    /// <summary>The database, if the connection is a wrapper such as a profiler's. Default: by the connection's type.</summary>
+    /// <summary>
+    /// The kind of database. By default it is detected from the type of the connection. Set it if the connection is a
+    /// wrapper, such as a profiler's, whose type pawl does not know.
+    /// </summary>
     public SqlDialect? Dialect { get; init; }
 
     /// <summary>Gets the statement that creates the table pawl_fence if it is missing, for a migration.</summary>
     public static string GetCreateTableSql(SqlDialect dialect) => GetSql(dialect, Native.SQL_TABLE);
 
     /// <summary>Creates the table pawl_fence if it is missing. Run it once, from one process.</summary>
-    /// <exception cref="NotSupportedException">The connection's type is unknown. Use <see cref="GetCreateTableSql"/>.</exception>
+    /// <exception cref="NotSupportedException">
+    /// The connection's type is unknown. Use <see cref="GetCreateTableSql"/>.
+    /// </exception>
     public static async Task CreateTableAsync(DbConnection connection, CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(connection);
@@ -74,26 +87,44 @@ public sealed class Fence
         await MatchesRowAsync(connection, command, blocking: false, cancellationToken).ConfigureAwait(false);
     }
 
-    /// <summary>Locks out all earlier holders. Call it before reading, and before the transaction begins.</summary>
-    /// <exception cref="LockLostException">A later holder has claimed already, or the handle has lost its lock.</exception>
+    /// <summary>
+    /// Records this holder's fencing token for the resource, so that the checks of all earlier holders fail from now
+    /// on. Call it before you read the data, and before the transaction begins.
+    /// </summary>
+    /// <exception cref="LockLostException">
+    /// A later holder has already claimed the resource, or the handle has lost its lock.
+    /// </exception>
     /// <exception cref="NotSupportedException">The connection's type is unknown. Set <see cref="Dialect"/>.</exception>
     public Task ClaimAsync(DbConnection connection, CancellationToken cancellationToken = default) =>
         ClaimAsync(Target.Of(connection), blocking: false, cancellationToken);
 
-    /// <summary>Locks out all earlier holders, in a transaction that has not read anything yet.</summary>
-    /// <remarks>The next holder's claim waits until this transaction has ended, even if this process is paused.</remarks>
+    /// <summary>
+    /// Records this holder's fencing token for the resource, so that the checks of all earlier holders fail. Call it
+    /// before the transaction has read anything.
+    /// </summary>
+    /// <remarks>
+    /// The next holder's claim waits until this transaction has ended, even if this process is paused.
+    /// </remarks>
     /// <inheritdoc cref="ClaimAsync(DbConnection, CancellationToken)" path="/exception"/>
     public Task ClaimAsync(DbTransaction transaction, CancellationToken cancellationToken = default) =>
         ClaimAsync(Target.Of(transaction), blocking: false, cancellationToken);
 
-    /// <summary>Verifies the claim, and keeps it until the transaction ends. Call it at any point before the commit.</summary>
-    /// <exception cref="LockLostException">The claim is gone. Roll back.</exception>
+    /// <summary>
+    /// Verifies that this holder still has the latest claim on the resource, and blocks new claims until the
+    /// transaction ends. Call it at any point before the commit.
+    /// </summary>
+    /// <exception cref="LockLostException">This holder does not have the latest claim. Roll back.</exception>
     /// <exception cref="NotSupportedException">The connection's type is unknown. Set <see cref="Dialect"/>.</exception>
     public Task CheckAsync(DbTransaction transaction, CancellationToken cancellationToken = default) =>
         CheckAsync(Target.Of(transaction), blocking: false, cancellationToken);
 
-    /// <summary>Verifies the claim on a connection that takes part in the current <see cref="TransactionScope"/>.</summary>
-    /// <exception cref="LockLostException">The claim is gone. Do not complete the scope.</exception>
+    /// <summary>
+    /// Verifies that this holder still has the latest claim on the resource, on a connection that takes part in the
+    /// current <see cref="TransactionScope"/>.
+    /// </summary>
+    /// <exception cref="LockLostException">
+    /// This holder does not have the latest claim. Do not complete the scope.
+    /// </exception>
     /// <exception cref="InvalidOperationException">There is no ambient transaction.</exception>
     /// <exception cref="NotSupportedException">The connection's type is unknown. Set <see cref="Dialect"/>.</exception>
     public Task CheckAsync(DbConnection connection, CancellationToken cancellationToken = default) =>
@@ -115,16 +146,18 @@ public sealed class Fence
     public void Check(DbConnection connection) =>
         CheckAsync(Target.InAmbientTransaction(connection), blocking: true, default).GetAwaiter().GetResult();
 
-    // If blocking, the methods below never yield.
+    // The methods below serve both the synchronous and the asynchronous API. If `blocking` is true, they make only
+    // synchronous calls, and return a completed task.
     private async Task ClaimAsync(Target target, bool blocking, CancellationToken cancellationToken)
     {
         var claimed = await RunAsync(target, Native.SQL_CLAIM, blocking, cancellationToken).ConfigureAwait(false);
-        if ((Dialect ?? DialectOf(target.Connection)) == SqlDialect.MySql) // its row count does not tell
+        // MySQL's row count does not show whether the claim succeeded, so verify the claim with a second statement.
+        if ((Dialect ?? DialectOf(target.Connection)) == SqlDialect.MySql)
             claimed = await RunAsync(target, Native.SQL_CHECK, blocking, cancellationToken).ConfigureAwait(false);
         if (!claimed)
             throw CreateRejection();
-        // A clean-up may have deleted a later holder's row, so that a stale claim succeeds. The holder must not then
-        // continue with what it read under its first claim.
+        // If a clean-up job has deleted a later holder's row from pawl_fence, even a holder that has lost its lock can
+        // claim again. Check the handle too, or that holder would continue with data that it read before the loss.
         handle.ThrowIfLost();
     }
 
@@ -145,7 +178,10 @@ public sealed class Fence
         return await MatchesRowAsync(target.Connection, command, blocking, cancellationToken).ConfigureAwait(false);
     }
 
-    /// <summary>Uses a named parameter also where libpawl numbers it, because all ADO.NET providers support those.</summary>
+    /// <summary>
+    /// Adds a named parameter to the command. If libpawl's SQL has a numbered placeholder for it ($1 or ?1), the name
+    /// replaces that placeholder, because all ADO.NET providers support named parameters.
+    /// </summary>
     private static void Bind(DbCommand command, int number, string name, object value)
     {
         command.CommandText = command.CommandText.Replace($"${number}", name).Replace($"?{number}", name);
@@ -200,7 +236,9 @@ public sealed class Fence
             Reason = LockLossReason.Fenced,
         };
 
-    /// <summary>Where a statement runs.</summary>
+    /// <summary>
+    /// The connection on which a fencing statement runs, and its explicit transaction if there is one.
+    /// </summary>
     private readonly record struct Target(DbConnection Connection, DbTransaction? Transaction)
     {
         public static Target Of(DbConnection connection)

@@ -4,8 +4,9 @@ namespace Pawl;
 
 /// <summary>Shows and force-releases locks, whichever process holds them, and checks the store. Thread-safe.</summary>
 /// <remarks>
-/// Names do not include <see cref="PawlOptions.Prefix"/>. Every method can throw <see cref="LockStoreException"/> and
-/// <see cref="LockUsageException"/>. A cancellation token ends the wait for a result, but not the request.
+/// Lock names are given and returned without <see cref="PawlOptions.Prefix"/>. Every method can throw
+/// <see cref="LockStoreException"/> and <see cref="LockUsageException"/>. A cancellation token only ends the wait for
+/// the result: the store may still execute the request.
 /// </remarks>
 public interface ILockAdmin
 {
@@ -17,19 +18,24 @@ public interface ILockAdmin
 
     /// <summary>Lists the held locks, sorted by name. It scans the store, so keep it out of hot paths.</summary>
     /// <param name="pattern">A glob with <c>*</c>, <c>?</c> and <c>[...]</c>.</param>
-    /// <param name="maxKeys">Stops after about this many keys of the store, locks or not. 0 means no limit.</param>
+    /// <param name="maxKeys">
+    /// Stops the scan after about this many keys of the store, including keys that are not locks. 0 means no limit.
+    /// </param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
     Task<LockList> ListAsync(string pattern = "*", int maxKeys = 0, CancellationToken cancellationToken = default);
 
-    /// <summary>Ends a lock. Its holder is notified at its next renewal, or at once if it uses this provider.</summary>
+    /// <summary>
+    /// Takes a lock away from its holder. The holder is notified at its next renewal, or at once if it uses this
+    /// provider.
+    /// </summary>
     /// <param name="name">The lock name.</param>
     /// <param name="immediately">
-    /// False revokes the lock: it becomes free when its holder releases it or its lease ends. True frees it now, so
-    /// that the next holder may run beside the old one.
+    /// False revokes the lock: it can no longer be renewed, and becomes free when its holder releases it or its lease
+    /// ends. True frees it now, so the next holder may run at the same time as the old one.
     /// </param>
     /// <param name="fencingToken">Acts only on the holder with this token. Null selects all holders.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
-    /// <returns>False if there was no such holder.</returns>
+    /// <returns>False if nobody held the lock, or no holder had the given fencing token.</returns>
     Task<bool> ForceReleaseAsync(
         string name, bool immediately = false, long? fencingToken = null, CancellationToken cancellationToken = default);
 
@@ -38,33 +44,41 @@ public interface ILockAdmin
     /// <param name="production">Also requires TLS and a password, and warns if a safety check cannot run.</param>
     /// <param name="readOnly">Skips the checks that write.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
-    /// <returns>The report, whatever it finds. If no server can be checked, the method throws.</returns>
+    /// <returns>The report, even if some checks failed. The method throws if no server can be checked at all.</returns>
     Task<StoreReport> DiagnoseAsync(bool production = false, bool readOnly = false, CancellationToken cancellationToken = default);
 }
 
 /// <summary>How a lock is held.</summary>
 public enum LockMode
 {
-    /// <summary>One owner.</summary>
+    /// <summary>Only one owner holds the lock at a time.</summary>
     Exclusive,
 
     /// <summary>Any number of readers, but no exclusive owner.</summary>
     Shared,
 
-    /// <summary>Up to a limit of owners.</summary>
+    /// <summary>Several owners hold the lock at once, up to a limit.</summary>
     Semaphore,
 }
 
 /// <summary>The result of <see cref="ILockAdmin.ListAsync"/>.</summary>
 public sealed class LockList(IList<LockInfo> locks) : ReadOnlyCollection<LockInfo>(locks)
 {
-    /// <summary>True if locks may be missing: the scan stopped at its limit of keys, or <see cref="MayMissShards"/> is true.</summary>
+    /// <summary>
+    /// True if locks may be missing: the scan stopped at its limit of keys, or <see cref="MayMissShards"/> is true.
+    /// </summary>
     public bool IsTruncated { get; init; }
 
-    /// <summary>True if the shards behind a proxy could not all be scanned.</summary>
+    /// <summary>
+    /// True if locks may be missing, because the store is behind a sharding proxy and not all of its shards could be
+    /// scanned.
+    /// </summary>
     public bool MayMissShards { get; init; }
 
-    /// <summary>The number of locks that are left out, because a newer version of pawl wrote them.</summary>
+    /// <summary>
+    /// The number of locks that are missing from the list, because a newer version of pawl wrote them in a format that
+    /// this version cannot read.
+    /// </summary>
     public int UnreadableCount { get; init; }
 }
 
@@ -86,102 +100,123 @@ public sealed class LockInfo
     /// <summary>The first 100 holders.</summary>
     public IReadOnlyList<LockHolder> Holders { get; init; } = [];
 
-    /// <summary>The number of all holders.</summary>
+    /// <summary>The total number of holders, including those beyond the 100 in <see cref="Holders"/>.</summary>
     public int HolderCount { get; init; }
 
-    /// <summary>The number of callers in the store's wait queue. More can be waiting inside their providers.</summary>
+    /// <summary>
+    /// The number of callers in the store's wait queue. More callers may be waiting, because each provider queues only
+    /// some of its waiters for a name in the store, and keeps the rest in its own process.
+    /// </summary>
     public int WaiterCount { get; init; }
 
-    /// <summary>The first 100 of those callers, in queue order.</summary>
+    /// <summary>The first 100 callers in the store's wait queue, in queue order.</summary>
     public IReadOnlyList<LockWaiter> Waiters { get; init; } = [];
 }
 
-/// <summary>What a snapshot shows about a holder. These are the states of <c>pawl ls</c>.</summary>
+/// <summary>The condition of a lock holder at the time of a snapshot. <c>pawl ls</c> shows the same states.</summary>
 public enum LockHolderState
 {
-    /// <summary>Its renewals are on time. Its work may still be hung.</summary>
+    /// <summary>The holder renews its lease on time. This does not prove that its work is making progress.</summary>
     Healthy,
 
-    /// <summary>It has no watchdog, and ends with its lease.</summary>
+    /// <summary>The holder has disabled automatic renewal, so the lock ends when its lease expires.</summary>
     FixedLease,
 
-    /// <summary>Released, but kept for its minimum hold time.</summary>
+    /// <summary>
+    /// The holder has released the lock, but the lock stays taken until its minimum hold time has passed.
+    /// </summary>
     MinHold,
 
-    /// <summary>Not a pawl lock: another client's lock, or application data.</summary>
+    /// <summary>The key was not written by pawl. It is the lock of another library, or application data.</summary>
     Foreign,
 
-    /// <summary>Near or past its maximum hold time.</summary>
+    /// <summary>The holder is near or past its maximum hold time.</summary>
     Ending,
 
-    /// <summary>Force-released, but it has not yet ended.</summary>
+    /// <summary>The lock was force-released. It stays taken until the holder releases it or its lease ends.</summary>
     Revoked,
 
-    /// <summary>Ended, but a PostgreSQL transaction that checked it is still open.</summary>
+    /// <summary>
+    /// The hold has ended, but a PostgreSQL transaction that checked it with <c>AssertHeld</c> is still open. Nobody
+    /// else gets the lock until that transaction ends.
+    /// </summary>
     InTransaction,
 
-    /// <summary>A renewal is overdue: its process is dead, paused or disconnected.</summary>
+    /// <summary>A renewal is overdue: the holder's process is dead, paused or disconnected.</summary>
     Late,
 
     /// <summary>The lock has more holders than its limit.</summary>
     Corrupt,
 
-    /// <summary>The lock stays taken until somebody deletes it.</summary>
+    /// <summary>The lock has no expiry, so it stays taken until somebody deletes it.</summary>
     NoExpiry,
 }
 
 /// <summary>A caller in a lock's wait queue.</summary>
 public sealed class LockWaiter
 {
-    /// <summary>The text of its <see cref="LockOwner"/>, which ends with the label or trace id.</summary>
+    /// <summary>
+    /// The waiter's <see cref="LockOwner"/> as text. It ends with the label or trace id, if there is one.
+    /// </summary>
     public required string Owner { get; init; }
 
-    /// <summary>The name of its machine.</summary>
+    /// <summary>The name of the waiter's machine.</summary>
     public string Host { get; init; } = "";
 
-    /// <summary>Its process id on that machine.</summary>
+    /// <summary>The id of the waiter's process.</summary>
     public long ProcessId { get; init; }
 
-    /// <summary>How it wants to hold the lock.</summary>
+    /// <summary>The mode in which the waiter wants to hold the lock.</summary>
     public LockMode Mode { get; init; }
 
-    /// <summary>The time since it asked for the lock.</summary>
+    /// <summary>How long the waiter has been waiting for the lock.</summary>
     public TimeSpan WaitingFor { get; init; }
 }
 
-/// <summary>One holder of a lock. For a foreign lock, an unknown value is empty, zero or null.</summary>
+/// <summary>
+/// One holder of a lock. If another library wrote the lock, the values that pawl cannot determine are empty, zero or
+/// null.
+/// </summary>
 public sealed class LockHolder
 {
-    /// <summary>The text of its <see cref="LockOwner"/>, which ends with the label or trace id.</summary>
+    /// <summary>
+    /// The holder's <see cref="LockOwner"/> as text. It ends with the label or trace id, if there is one.
+    /// </summary>
     public required string Owner { get; init; }
 
-    /// <summary>The name of its machine.</summary>
+    /// <summary>The name of the holder's machine.</summary>
     public string Host { get; init; } = "";
 
-    /// <summary>Its process id on that machine.</summary>
+    /// <summary>The id of the holder's process.</summary>
     public long ProcessId { get; init; }
 
-    /// <summary>Whether it is healthy, and otherwise what is wrong.</summary>
+    /// <summary>Whether the holder is healthy, and otherwise what is wrong.</summary>
     public LockHolderState State { get; init; }
 
     /// <summary>How many acquires of this owner are not yet released.</summary>
     public long HoldCount { get; init; }
 
-    /// <summary>False if it has no maximum hold time, so that hung work keeps the lock forever.</summary>
+    /// <summary>
+    /// False if the holder has no maximum hold time. If its work hangs, it then keeps the lock forever.
+    /// </summary>
     public bool HasMaxHold { get; init; }
 
-    /// <summary>Its fencing token.</summary>
+    /// <summary>The holder's fencing token.</summary>
     public long FencingToken { get; init; }
 
-    /// <summary>The time since the grant.</summary>
+    /// <summary>The time since the holder acquired the lock.</summary>
     public TimeSpan? HeldFor { get; init; }
 
-    /// <summary>The full length of its lease.</summary>
+    /// <summary>The full length of the holder's lease.</summary>
     public TimeSpan? Lease { get; init; }
 
-    /// <summary>The time until its lease ends, or null if it never does.</summary>
+    /// <summary>
+    /// The time until the holder's lease expires unless it is renewed. Null if the lock has no expiry.
+    /// </summary>
     public TimeSpan? Remaining { get; init; }
 
-    /// <summary>True if it was force-released, and has not yet ended.</summary>
+    /// <summary>
+    /// True if the lock was force-released, but stays taken until this holder releases it or its lease ends.
+    /// </summary>
     public bool IsRevoked { get; init; }
 }

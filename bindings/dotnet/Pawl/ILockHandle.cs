@@ -1,18 +1,22 @@
 namespace Pawl;
 
-/// <summary>One hold on a lock. Thread-safe. Dispose it to release the hold.</summary>
+/// <summary>An acquired lock. Dispose the handle to release the lock. Thread-safe.</summary>
 /// <remarks>
-/// Disposing is idempotent and never throws. If the store does not confirm the release within a second, it is retried
-/// in the background. Garbage collection does not release a lock.
+/// Disposing is idempotent and never throws. It waits for the store to confirm the release, by default for up to 4.5 s.
+/// After that, the release is retried in the background. Garbage collection does not release a lock.
 /// </remarks>
 public interface ILockHandle : IDisposable, IAsyncDisposable
 {
     /// <summary>
-    /// The lock name, without the prefix. For a multi-key lock, the name that has <see cref="FencingToken"/>.
+    /// The lock name, without the prefix. For a multi-key lock, it is the name to which <see cref="FencingToken"/>
+    /// belongs.
     /// </summary>
     string Name { get; }
 
-    /// <summary>1 to 2^53 - 1. Every new grant has a larger token. Re-entry keeps it.</summary>
+    /// <summary>
+    /// A number from 1 to 2^53 - 1 that increases each time the lock is granted. A database can use it to reject the
+    /// writes of an earlier holder. A re-entry has the same token as the outer acquire.
+    /// </summary>
     long FencingToken { get; }
 
     /// <summary>
@@ -21,17 +25,24 @@ public interface ILockHandle : IDisposable, IAsyncDisposable
     /// </summary>
     CancellationToken LostToken { get; }
 
-    /// <summary>Whether the work may continue right now. Does not contact the store.</summary>
+    /// <summary>
+    /// Whether the lock is still safely held, so that the work may continue. Does not contact the store.
+    /// </summary>
     bool IsHeld { get; }
 
     /// <summary>How long the lock stays held even if every further renewal fails. Zero once it has ended.</summary>
     TimeSpan Remaining { get; }
 
-    /// <summary>The owner. Set it as <see cref="LockRequest.Owner"/> to re-enter from anywhere.</summary>
+    /// <summary>
+    /// The identity that holds the lock. Pass it as <see cref="LockRequest.Owner"/> to re-enter the lock from another
+    /// task or process.
+    /// </summary>
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
     LockOwner Owner { get; }
 
-    /// <summary>How many times the owner holds the lock.</summary>
+    /// <summary>
+    /// How many times the owner holds the lock: 1 after the first acquire, plus 1 for each open re-entry.
+    /// </summary>
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
     int HoldCount { get; }
 
@@ -44,15 +55,22 @@ public interface ILockHandle : IDisposable, IAsyncDisposable
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
     long GetFencingToken(string name);
 
-    /// <summary>Throws with the reason unless <see cref="IsHeld"/> is true.</summary>
-    /// <exception cref="LockLostException">The work must stop.</exception>
-    /// <exception cref="LockStoreException">The lock may have ended early, as in a clock jump, and is being confirmed.</exception>
+    /// <summary>Throws if <see cref="IsHeld"/> is false. The exception gives the reason.</summary>
+    /// <exception cref="LockLostException">
+    /// The lock is lost or has reached its maximum hold time. The work must stop.
+    /// </exception>
+    /// <exception cref="LockStoreException">
+    /// The lock may have expired early, for example after a clock jump, and the store has not yet confirmed that it is
+    /// still held.
+    /// </exception>
     /// <exception cref="ObjectDisposedException">The handle was disposed while it still held the lock.</exception>
     void ThrowIfLost();
 
     /// <summary>Makes the lock last at least this long from now.</summary>
-    /// <param name="lease">100 ms to 1 hour. Later renewals use it too.</param>
-    /// <exception cref="LockLostException">The work must stop.</exception>
+    /// <param name="lease">The new lease: 100 ms to 1 hour. Later automatic renewals use the same length.</param>
+    /// <exception cref="LockLostException">
+    /// The lock is lost or has reached its maximum hold time. The work must stop.
+    /// </exception>
     /// <exception cref="LockStoreException">The store failed. The previous lease is still valid.</exception>
     /// <exception cref="LockUsageException">The store cannot extend a lease, or the lock has several names.</exception>
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>

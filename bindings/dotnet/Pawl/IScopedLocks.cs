@@ -1,53 +1,73 @@
 namespace Pawl;
 
-/// <summary>Acquires locks that last until the surrounding scope ends, and thus cover its commit. Thread-safe.</summary>
+/// <summary>
+/// Acquires locks that are held until the surrounding request, job or scope ends. They therefore also protect a commit
+/// that happens after the calling method has returned. Thread-safe.
+/// </summary>
 /// <remarks>
-/// <c>AddPawl</c> registers it as a scoped service. With Pawl.AspNetCore, the scope of a request is its pipeline, and a
-/// loss fails the request as it does with <c>[Lock]</c>. The run of a scheduled job is a scope too. Any other
-/// dependency-injection scope needs <see cref="BindToScope"/>. Except in a request's own services, call
-/// <see cref="ThrowIfLost"/> before the commit.
+/// <para>
+/// <c>AddPawl</c> registers this interface as a scoped service. With Pawl.AspNetCore, the locks of an HTTP request are
+/// released when its middleware pipeline ends, and a lost lock fails the request, as it does with <c>[Lock]</c>. The
+/// locks of a scheduled job are released when its run ends. In any other dependency-injection scope, call
+/// <see cref="BindToScope"/> first.
+/// </para>
+/// <para>
+/// pawl checks for a loss before the commit only in an HTTP request's own scope. Everywhere else, call
+/// <see cref="ThrowIfLost"/> before you commit.
+/// </para>
 /// </remarks>
 public interface IScopedLocks
 {
-    /// <summary>Canceled when any lock of the scope is lost, also one that is acquired later.</summary>
+    /// <summary>
+    /// Canceled when any lock of the scope is lost, including a lock that is acquired after you read this token.
+    /// </summary>
     /// <exception cref="ObjectDisposedException">The scope has ended.</exception>
     CancellationToken LostToken { get; }
 
-    /// <summary>Declares that this dependency-injection scope serves one job or message, and ends after its commit.</summary>
+    /// <summary>
+    /// Allows this dependency-injection scope to hold locks, which are released when it is disposed. By calling it, you
+    /// declare that the scope serves one job or message, and is disposed only after the commit.
+    /// </summary>
     /// <remarks>
-    /// Call it in the code that creates the scope or commits its work. Never call it in a shared service, which cannot know
-    /// its scope: a lock that ends before the commit lets the next holder read old data. The call applies to all providers.
-    /// It changes nothing in a request's own services, in a scheduled job, or when it is repeated.
+    /// Call it in the code that creates the scope or commits its work. Never call it in a shared service, which cannot
+    /// know how long its scope lasts: a lock that is released before the commit lets the next holder read old data. One
+    /// call applies to all lock providers. The call has no effect in an HTTP request's own scope, in a scheduled job,
+    /// or when it is repeated.
     /// </remarks>
     /// <exception cref="InvalidOperationException">This service was resolved outside a scope.</exception>
     void BindToScope();
 
-    /// <summary>Acquires a lock, runs the work, and holds the lock until the scope ends, even if the work fails.</summary>
+    /// <summary>
+    /// Acquires a lock, runs the work, and holds the lock until the scope ends, even if the work fails.
+    /// </summary>
     /// <remarks>
-    /// A name that the scope already holds is not acquired again, and keeps its first options. Parallel calls in one
-    /// scope run their work one at a time if they share a lock. Nested calls do not wait. Any other scope waits until
-    /// this one has ended.
+    /// If the scope already holds a name, the name is not acquired again, and keeps the options of its first acquire.
+    /// Parallel calls in one scope run their work one at a time if they share a lock, but nested calls do not wait. Any
+    /// other scope that needs the lock waits until this scope has ended.
     /// </remarks>
     /// <param name="request">
     /// A lock name, or a <see cref="LockRequest"/> with options or several names. Duplicates count once.
     /// </param>
     /// <param name="work">
-    /// Its token is canceled when the lock is lost, at the maximum hold time (180 s by default), and with
-    /// <paramref name="cancellationToken"/>. Work that ignores the token keeps the lock only until the maximum hold
-    /// time and <see cref="PawlOptions.Grace"/> have passed.
+    /// The code to run under the lock. Its token is canceled when the lock is lost, at the maximum hold time (180 s by
+    /// default), and when the caller's token is canceled. Work that ignores the token keeps the lock only until the
+    /// maximum hold time and <see cref="PawlOptions.Grace"/> have passed.
     /// </param>
     /// <param name="timeout">How long to wait for the lock, as in <see cref="ILockProvider.AcquireAsync"/>.</param>
     /// <param name="cancellationToken">Cancels the wait and the work.</param>
     /// <exception cref="LockLostException">The lock is lost. This replaces the work's result or exception.</exception>
     /// <exception cref="LockBusyException">Another owner or task held the lock for the whole timeout.</exception>
-    /// <exception cref="LockStoreException">The store failed until the timeout.</exception>
+    /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
     /// <exception cref="LockUsageException">The request is invalid.</exception>
     /// <exception cref="InvalidOperationException">The scope needs <see cref="BindToScope"/>, or has ended.</exception>
     Task RunAndHoldAsync(LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default);
 
     /// <inheritdoc cref="RunAndHoldAsync"/>
-    /// <remarks>It calls the overload without a result, so a mock needs only that one.</remarks>
+    /// <remarks>
+    /// This overload returns the work's result. It is built on the overload without a result, so a mock only needs to
+    /// set up that one.
+    /// </remarks>
     sealed async Task<T> RunAndHoldAsync<T>(LockRequest request, Func<CancellationToken, Task<T>> work,
         TimeSpan? timeout = null, CancellationToken cancellationToken = default)
     {
@@ -61,15 +81,19 @@ public interface IScopedLocks
 
     /// <summary>The blocking form of <see cref="RunAndHoldAsync"/>. The work runs on the caller's thread.</summary>
     /// <remarks>
-    /// Each waiting pool thread raises the pool's minimum by one, so that the holder finds a thread for its commit. With
-    /// 100 such waiters in the process, a further call fails with <see cref="LockBusyException"/> instead of waiting.
+    /// While a thread pool thread waits here, pawl raises the pool's minimum size by one. Otherwise the waiters could
+    /// block all threads, and leave none for the holder's commit. If 100 pool threads of the process are already
+    /// waiting, a further call for a busy lock throws <see cref="LockBusyException"/> instead of waiting.
     /// </remarks>
     /// <inheritdoc cref="RunAndHoldAsync"/>
     void RunAndHold(LockRequest request, Action<CancellationToken> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default);
 
     /// <inheritdoc cref="RunAndHold"/>
-    /// <remarks>It calls the overload without a result, so a mock needs only that one.</remarks>
+    /// <remarks>
+    /// This overload returns the work's result. It is built on the overload without a result, so a mock only needs to
+    /// set up that one.
+    /// </remarks>
     /// <exception cref="ArgumentException">The work returns a task.</exception>
     sealed T RunAndHold<T>(LockRequest request, Func<CancellationToken, T> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default)
@@ -84,13 +108,21 @@ public interface IScopedLocks
         void StoreResult(CancellationToken stop) => result = work(stop);
     }
 
-    /// <summary>Gets a held lock, with the fencing token of that name. Do not dispose it.</summary>
+    /// <summary>
+    /// Gets the handle of a lock that the scope holds. Its fencing token is that of the given name, even in a multi-key
+    /// lock. Do not dispose the handle: the scope releases it.
+    /// </summary>
     /// <exception cref="InvalidOperationException">The scope does not hold the name.</exception>
     ILockHandle GetLock(string name);
 
-    /// <summary>Checks all locks of the scope, if it has any. Does not contact the store.</summary>
-    /// <exception cref="LockLostException">Do not commit.</exception>
-    /// <exception cref="LockStoreException">A clock jumped, and the store has not yet confirmed a lock.</exception>
+    /// <summary>
+    /// Throws if any lock of the scope is lost. Call it before the commit. Does not contact the store.
+    /// </summary>
+    /// <exception cref="LockLostException">A lock is lost. Do not commit.</exception>
+    /// <exception cref="LockStoreException">
+    /// A lock may have expired early, for example after a clock jump, and the store has not yet confirmed that it is
+    /// still held.
+    /// </exception>
     /// <exception cref="ObjectDisposedException">The scope has ended.</exception>
     void ThrowIfLost();
 }

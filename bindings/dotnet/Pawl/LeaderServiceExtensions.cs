@@ -9,17 +9,24 @@ public static class LeaderServiceExtensions
 {
     /// <summary>Like <c>AddHostedService</c>, but the service runs only while this instance holds the lock.</summary>
     /// <remarks>
-    /// Each term has a new object and its own scope. The service is stopped at a loss and at shutdown, and the lock is
-    /// released after that. An exception is logged and ends the term, and the instance competes again after 1 to 30 s.
-    /// A service that returns keeps the lock, so it runs again only when the leader changes. A service that still runs
-    /// 10 s after a loss is logged as an error, and again every minute.
+    /// <para>
+    /// Each time this instance becomes the leader, pawl creates a new service object in a new dependency-injection
+    /// scope. The service is stopped when the lock is lost and at shutdown, and the lock is released after it has
+    /// stopped.
+    /// </para>
+    /// <para>
+    /// If the service throws, the exception is logged, the lock is released, and the instance competes again after 1 to
+    /// 30 s. If the service finishes normally, the instance keeps the lock, so the service runs again only when the
+    /// leader changes. If it is still running 10 s after a loss, an error is logged, and again every minute.
+    /// </para>
     /// </remarks>
     /// <typeparam name="TService">
-    /// Usually a <see cref="BackgroundService"/>. For the fencing token, its constructor can take an <see cref="ILockHandle"/>.
-    /// The <c>StopAsync</c> of any other service must wait for its work, such as a running timer callback.
-    /// If <c>StartAsync</c> throws, <c>StopAsync</c> gets 5 s to end what has already begun.
+    /// Usually a <see cref="BackgroundService"/>. To get the fencing token, its constructor can take an
+    /// <see cref="ILockHandle"/>. If it is another kind of hosted service, its <c>StopAsync</c> must wait for all its
+    /// work, such as a running timer callback. If <c>StartAsync</c> throws, <c>StopAsync</c> gets 5 s to end the work
+    /// that has already begun.
     /// </typeparam>
-    /// <param name="services">The application's services, with <c>AddPawl</c>.</param>
+    /// <param name="services">The application's services. <c>AddPawl</c> must be called on them too.</param>
     /// <param name="name">The lock name.</param>
     /// <param name="configure">Sets the lease or the provider.</param>
     /// <exception cref="ArgumentException">The name is empty, or the lease is out of range.</exception>

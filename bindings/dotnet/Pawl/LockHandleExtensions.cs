@@ -6,24 +6,34 @@ namespace Pawl;
 public static class LockHandleExtensions
 {
     /// <summary>
-    /// Makes a transaction check a lock that is stored in the same PostgreSQL database. If the check passes, the lock
-    /// passes to nobody else until the transaction ends, even if this process is paused.
+    /// Checks inside a transaction that the lock is still held. The lock must be stored in the same PostgreSQL
+    /// database. If the check succeeds, nobody else can get the lock until the transaction ends, even if this process
+    /// is paused.
     /// </summary>
     /// <remarks>
     /// Call it at any point before the commit, and again after a rollback to an earlier savepoint. It covers every name
     /// of the lock. Other errors of the database, such as SQLSTATE 40001, pass through as <see cref="DbException"/>.
     /// With another store or database, use <see cref="Fence"/>.
     /// </remarks>
-    /// <exception cref="LockLostException">The work must stop. Roll back.</exception>
-    /// <exception cref="LockUsageException">There is no open transaction, or its database is not the lock's store.</exception>
+    /// <exception cref="LockLostException">
+    /// The lock is lost or has reached its maximum hold time. Roll back.
+    /// </exception>
+    /// <exception cref="LockUsageException">
+    /// There is no open transaction, or its database is not the lock's store.
+    /// </exception>
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
     /// <exception cref="ArgumentException">The handle is a mock.</exception>
     public static async Task AssertHeldAsync(
         this ILockHandle handle, DbTransaction transaction, CancellationToken cancellationToken = default) =>
         await Unwrap(handle).AssertHeldAsync(transaction, blocking: false, cancellationToken).ConfigureAwait(false);
 
-    /// <summary>The same check on a connection that takes part in the current <c>TransactionScope</c>.</summary>
-    /// <remarks>A closed connection is opened, which enlists it, and is closed again.</remarks>
+    /// <summary>
+    /// Checks that the lock is still held, on a PostgreSQL connection that takes part in the current
+    /// <c>TransactionScope</c>. If the check succeeds, nobody else can get the lock until the transaction ends.
+    /// </summary>
+    /// <remarks>
+    /// A closed connection is opened, which enlists it in the transaction, and is closed again afterwards.
+    /// </remarks>
     /// <inheritdoc cref="AssertHeldAsync(ILockHandle, DbTransaction, CancellationToken)" path="/exception"/>
     public static async Task AssertHeldAsync(
         this ILockHandle handle, DbConnection connection, CancellationToken cancellationToken = default) =>

@@ -4,7 +4,8 @@ namespace Pawl;
 
 /// <summary>The identity that holds a lock. The same owner can acquire it again. Immutable.</summary>
 /// <remarks>
-/// Nested calls re-enter without it. Use it where the call chain does not lead from one acquire to the next.
+/// Nested calls re-enter a lock without an explicit owner. Pass one in <see cref="LockRequest.Owner"/> if the second
+/// acquire is not nested in the first, for example because it runs in an unrelated task or another process.
 /// </remarks>
 public sealed record LockOwner
 {
@@ -12,11 +13,18 @@ public sealed record LockOwner
 
     internal LockOwner(string text) => this.text = text;
 
-    /// <summary>The handle that returned this object, if any. It does not count for equality.</summary>
+    /// <summary>
+    /// The handle whose <c>Owner</c> property returned this object, if any. It lets pawl find its own handle behind a
+    /// decorator's wrapper. Equality ignores it.
+    /// </summary>
     internal LockHandle? Handle { get; init; }
 
-    /// <summary>Creates a unique owner. It does not load the native library.</summary>
-    /// <param name="label">For operators: up to 96 UTF-8 bytes without control characters.</param>
+    /// <summary>
+    /// Creates a unique owner. This does not load the native library, so it also works in tests with a mock.
+    /// </summary>
+    /// <param name="label">
+    /// A description that operators see with the lock: up to 96 UTF-8 bytes without control characters.
+    /// </param>
     /// <exception cref="ArgumentException">The label is invalid.</exception>
     public static LockOwner Create(string? label = null)
     {

@@ -2,6 +2,7 @@ using System.Runtime.InteropServices;
 
 namespace Pawl;
 
+// Implements ILockAdmin: calls libpawl's administrative functions, and copies their results into managed objects.
 public sealed partial class LockProvider : ILockAdmin
 {
     /// <inheritdoc/>
@@ -97,7 +98,8 @@ public sealed partial class LockProvider : ILockAdmin
 
     private bool ForceRelease(string name, bool immediately, long? fencingToken)
     {
-        // Find them first: afterwards a waiter of this provider may be the new holder.
+        // Collect this provider's own holders of the lock, to notify them at once. Do so before the force-release:
+        // afterwards, one of this provider's waiters may be the new holder, and must not be told of a loss.
         var ownHolders = LockHandle.HeldThrough(this)
             .Where(handle => handle.FindFencingToken(name) is var token and not 0 && token == (fencingToken ?? token))
             .ToList();

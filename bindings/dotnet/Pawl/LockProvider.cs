@@ -8,16 +8,21 @@ namespace Pawl;
 /// <summary>A connection to a lock store. Thread-safe: create one per store, usually with <c>AddPawl</c>.</summary>
 public sealed partial class LockProvider : ILockProvider, IDisposable
 {
-    private const string LastFrameProperty = "Pawl.LastFrame"; // of an Activity
+    // The custom property in which an Activity remembers the last lock acquired under it. It is used only to explain a
+    // timeout: see CreateBusyException.
+    private const string LastFrameProperty = "Pawl.LastFrame";
     internal static readonly TimeSpan DefaultWaitTimeout = TimeSpan.FromSeconds(5);
 
     private int disposed, reportedReentry, reportedEarlyRelease;
 
-    /// <summary>Starts connecting in the background. The store may be down.</summary>
+    /// <summary>Creates a provider, which connects in the background. It does not throw if the store is down.</summary>
     /// <param name="url">
-    /// A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>redis://host</c> or <c>memory://</c>.
+    /// A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>redis://host</c> or
+    /// <c>memory://</c>.
     /// </param>
-    /// <param name="options">Null for the defaults. Copied.</param>
+    /// <param name="options">
+    /// The settings, or null for the defaults. They are copied, so later changes have no effect.
+    /// </param>
     /// <param name="logger">Receives losses and connection problems. No entry contains a secret.</param>
     /// <param name="meterFactory">Creates the meter "Pawl". Null selects one that the whole process shares.</param>
     /// <exception cref="LockUsageException">The address or the prefix is invalid.</exception>
@@ -35,7 +40,10 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         SupportsMinHold = (Native.pawl_client_capabilities(Client.Pointer) & Native.CAP_MIN_HOLD) != 0;
     }
 
-    /// <summary>Whether the store supports <see cref="LockRequest.MinHold"/>. It depends only on the address.</summary>
+    /// <summary>
+    /// Whether the store supports <see cref="LockRequest.MinHold"/>. The answer follows from the address, so it is
+    /// known even while the store is down.
+    /// </summary>
     public bool SupportsMinHold { get; }
 
     internal TimeSpan WaitTimeout { get; }
@@ -64,9 +72,13 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         LockRequest request, TimeSpan timeout = default, CancellationToken cancellationToken = default) =>
         Begin(request, timeout, throwIfBusy: false, blocking: true, cancellationToken).GetAwaiter().GetResult();
 
-    /// <summary>Ends all waits, and cancels the <see cref="ILockHandle.LostToken"/> of every lock that is in use.</summary>
+    /// <summary>
+    /// Closes the connection, fails all pending acquires, and cancels the <see cref="ILockHandle.LostToken"/> of every
+    /// lock that is still held.
+    /// </summary>
     /// <remarks>
-    /// Work may still be running under those locks, so they are logged and left to expire with their lease.
+    /// Held locks are not released, because work may still be running under them. They are logged, and expire with
+    /// their lease.
     /// </remarks>
     public void Dispose()
     {
@@ -77,14 +89,20 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         Client.Close();
     }
 
-    /// <summary>Logs only once, because a dispatcher loop makes this mistake for every job.</summary>
+    /// <summary>
+    /// Warns that a handle was disposed while a task that had re-entered its lock was still running. Logs only once per
+    /// provider, because a loop that starts such tasks would repeat the warning for every job.
+    /// </summary>
     internal void ReportOutlivingReentry(LockRequest request)
     {
         if (Interlocked.Exchange(ref reportedReentry, 1) == 0)
             Client.Report(() => Logger.ReentryOutlivesHolder(request.ToString()));
     }
 
-    /// <summary>Logs only once, because the same code makes this mistake for every request.</summary>
+    /// <summary>
+    /// Warns that a lock was released while its <c>TransactionScope</c> was still open. Logs only once per provider,
+    /// because the same code would repeat the warning for every request.
+    /// </summary>
     internal void ReportReleaseBeforeCommit(LockRequest request)
     {
         if (Interlocked.Exchange(ref reportedEarlyRelease, 1) == 0)
@@ -101,7 +119,8 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         return AcquireCoreAsync(request, timeout, throwIfBusy, blocking, cancellationToken);
     }
 
-    // If blocking, this method never yields. The dispatch thread wakes it directly, without the thread pool.
+    // Implements all four acquire methods. If `blocking` is true, it runs synchronously and returns a completed task.
+    // The dispatch thread then wakes the caller directly, so the call works even if the thread pool is starved.
     private async Task<ILockHandle?> AcquireCoreAsync(
         LockRequest request, TimeSpan? timeout, bool throwIfBusy, bool blocking, CancellationToken cancellationToken)
     {
@@ -110,7 +129,9 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         var handle = new LockHandle(this, request);
         var joinsFlow = request is { Reentrant: true, Limit: null };
         var mayReenter = joinsFlow && request.Owner is null && timeout != TimeSpan.Zero;
-        timeout ??= request.DefaultTimeout; // a nested call is not a repeat, so this zero does re-enter
+        // With MinHold, the default timeout is zero, to reject duplicate requests. A nested call is not a duplicate and
+        // must still re-enter, so this default is applied only after mayReenter has been decided.
+        timeout ??= request.DefaultTimeout;
         var plan = new AcquirePlan(Parent: null, request.Owner, timeout);
         var granted = false;
         var result = new Result(Native.EBUSY);
@@ -157,15 +178,22 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         return handle;
     }
 
-    /// <summary>How to ask the store for a lock.</summary>
-    /// <param name="Parent">The turn to re-enter, whose gate is now taken.</param>
-    /// <param name="Owner">Null for a new owner.</param>
-    /// <param name="Timeout">The time that is left.</param>
-    /// <param name="TimedOut">True if another re-entry kept the gate for the whole timeout.</param>
+    /// <summary>
+    /// The owner and timeout with which to call libpawl, once it is decided whether the acquire is a re-entry.
+    /// </summary>
+    /// <param name="Parent">The frame to re-enter, whose semaphore the caller now holds. Null if there is none.</param>
+    /// <param name="Owner">The owner to acquire as. Null creates a new owner.</param>
+    /// <param name="Timeout">What is left of the caller's timeout.</param>
+    /// <param name="TimedOut">
+    /// True if a parallel re-entry held the frame's semaphore for the whole timeout. libpawl is then not called.
+    /// </param>
     private readonly record struct AcquirePlan(
         ReentryFrame? Parent, LockOwner? Owner, TimeSpan? Timeout, bool TimedOut = false);
 
-    /// <summary>If the caller is nested in a holder of the lock, waits for its turn to re-enter.</summary>
+    /// <summary>
+    /// If the calling code already holds the lock, waits until no parallel task is re-entering it, and returns a plan
+    /// with the holder's owner. Otherwise returns a plan for a new owner.
+    /// </summary>
     private async ValueTask<AcquirePlan> WaitToReenterAsync(
         LockRequest request, TimeSpan? timeout, bool blocking, CancellationToken cancellationToken)
     {
@@ -194,7 +222,8 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             if (frame.CallerMayReenter && holder is { IsLost: false, OwnerUnlessDisposed: { } owner })
                 return new(frame, owner, timeout);
             frame.ReentrySemaphore.Release();
-            // A new grant would let the caller continue with what it read under the lost one.
+            // If the outer code has lost the lock, fail instead of acquiring it anew. With a new grant, the caller
+            // would continue with data that it read before the loss, and that another holder may have changed.
             if (holder is { IsLost: true })
                 throw holder.CreateLostException(null);
         }
@@ -206,7 +235,8 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     {
         if (!plan.TimedOut && ReentryFrame.OfCaller().Any(frame => frame.Excludes(this, request, plan.Owner)))
             return LockBusyException.BehindCaller(request);
-        // A trace id would not identify the caller: all consumers of one request's messages share it.
+        // Check whether another task of the same request holds the lock. The request is identified by its Activity
+        // object, not by its trace id, which the consumers of the request's messages have too.
         var lastFrame = caller?.GetCustomProperty(LastFrameProperty) as ReentryFrame;
         if (plan.TimedOut || lastFrame?.Excludes(this, request, plan.Owner) == true)
             return LockBusyException.BehindParallelTask(request);

@@ -1,19 +1,19 @@
 namespace Pawl;
 
-/// <summary>Runs work under a lock, and fails it if the lock ends first.</summary>
+/// <summary>Runs a delegate under a lock, and throws if the lock is lost before the delegate has finished.</summary>
 public static class LockProviderExtensions
 {
     /// <summary>Acquires a lock, runs the work, and releases the lock.</summary>
     /// <remarks>
-    /// <b>The commit belongs inside the work.</b> If a caller or a unit of work commits later, the next holder reads
-    /// the old data. Use <see cref="IScopedLocks"/> there.
+    /// <b>Commit inside the work.</b> The lock is released when the work returns. If the caller or a unit of work
+    /// commits after that, the next holder can read old data. Use <see cref="IScopedLocks"/> in that case.
     /// </remarks>
     /// <param name="locks">The provider.</param>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>
     /// <param name="work">
-    /// Its token is canceled when the lock is lost, at the maximum hold time (180 s by default), and with
-    /// <paramref name="cancellationToken"/>. Work that ignores the token keeps the lock only until the maximum hold
-    /// time and <see cref="PawlOptions.Grace"/> have passed.
+    /// The code to run under the lock. Its token is canceled when the lock is lost, at the maximum hold time (180 s by
+    /// default), and when the caller's token is canceled. Work that ignores the token keeps the lock only until the
+    /// maximum hold time and <see cref="PawlOptions.Grace"/> have passed.
     /// </param>
     /// <param name="timeout">How long to wait for the lock, as in <see cref="ILockProvider.AcquireAsync"/>.</param>
     /// <param name="cancellationToken">Cancels the wait and the work.</param>
@@ -21,13 +21,13 @@ public static class LockProviderExtensions
     /// The lock ended before the work did. This replaces the work's result or exception, and does not undo its effects.
     /// </exception>
     /// <exception cref="LockBusyException">Another owner held the lock for the whole timeout.</exception>
-    /// <exception cref="LockStoreException">The store failed until the timeout.</exception>
+    /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
     public static async Task<T> RunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(work);
-        // No ConfigureAwait(false): the work runs in the caller's synchronization context.
+        // Do not add ConfigureAwait(false): the application's work must run in the caller's synchronization context.
         var handle = await locks.AcquireAsync(request, timeout, cancellationToken);
         return await RunAndReleaseAsync(handle, work, cancellationToken).ConfigureAwait(false);
     }
@@ -52,12 +52,13 @@ public static class LockProviderExtensions
 
     /// <summary>Runs the work under a lock, unless the lock is busy. Without a timeout it tries once.</summary>
     /// <remarks>
-    /// The work is canceled as in <c>RunAsync</c>. A busy lock does not prove that another caller does the work: after a
-    /// lost reply or a split vote on Redlock, all callers can find it busy. For work that must run, use <c>AddScheduledJob</c>.
+    /// The work is canceled as in <c>RunAsync</c>. A busy lock does not prove that another caller is doing the work. If
+    /// a reply of the store is lost, or no caller wins a majority on Redlock, all callers can find the lock busy. For
+    /// work that must run, use <c>AddScheduledJob</c>.
     /// </remarks>
     /// <returns>Whether the work ran, and its result if it has one. It does not run if the lock is busy.</returns>
     /// <exception cref="LockLostException">The lock ended before the work did.</exception>
-    /// <exception cref="LockStoreException">The store failed until the timeout.</exception>
+    /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
     public static async Task<(bool Ran, T? Result)> TryRunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan timeout = default,
         CancellationToken cancellationToken = default)
@@ -88,7 +89,9 @@ public static class LockProviderExtensions
     private static async Task<T> RunAndReleaseAsync<T>(
         ILockHandle handle, Func<ILockHandle, CancellationToken, Task<T>> work, CancellationToken cancellationToken)
     {
-        var unwrapped = LockHandle.Of(handle) ?? handle; // a wrapper no longer leads to its lock after the release
+        // Find pawl's own handle now, for the reason of a loss. A decorator's wrapper cannot be unwrapped after the
+        // release.
+        var unwrapped = LockHandle.Of(handle) ?? handle;
         T result;
         try
         {
@@ -103,7 +106,8 @@ public static class LockProviderExtensions
         {
             throw LossOf(unwrapped, error);
         }
-        // Checked after the release, whose reply can be the first news of a loss.
+        // Check for a loss only after the release, because the store's reply to the release can be the first sign that
+        // the lock was lost during the work.
         return handle.LostToken.IsCancellationRequested ? throw LossOf(unwrapped, null) : result;
     }
 

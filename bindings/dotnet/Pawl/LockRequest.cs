@@ -1,6 +1,8 @@
 namespace Pawl;
 
-/// <summary>What to acquire. Immutable and reusable. A string converts to it implicitly.</summary>
+/// <summary>
+/// The names and options of a lock to acquire. Immutable and reusable. A string converts to it implicitly.
+/// </summary>
 public sealed record LockRequest
 {
     /// <summary>Describes one lock, or several that are acquired together or not at all.</summary>
@@ -39,27 +41,39 @@ public sealed record LockRequest
     public TimeSpan? MaxHold { get; init => field = DurationRange.MaxHold.Check(value); }
 
     /// <summary>The lock stays taken for this long after the grant, even if it is released: up to 30 days.</summary>
-    /// <remarks>The default timeout becomes zero, because a repeat that waited out the minimum hold would run after all.</remarks>
+    /// <remarks>
+    /// Use it to reject duplicate requests. It changes the default wait timeout to zero, because a duplicate that
+    /// waited until the minimum hold time had passed would get the lock and run.
+    /// </remarks>
     public TimeSpan? MinHold { get; init => field = DurationRange.MinHold.Check(value); }
 
-    /// <summary>False disables the watchdog, so that the lock ends with its lease.</summary>
+    /// <summary>
+    /// Whether the lease is renewed automatically. Default: true. With false, the lock ends when its lease expires.
+    /// </summary>
     public bool Renew { get; init; } = true;
 
-    /// <summary>False waits even for the caller's own lock, and makes nested calls and child tasks wait for this one.</summary>
+    /// <summary>
+    /// Whether the lock takes part in re-entry along the call chain. Default: true. With false, this acquire waits even
+    /// if the calling code already holds the lock, and nested calls and child tasks cannot re-enter the lock that it
+    /// gets.
+    /// </summary>
     public bool Reentrant { get; init; } = true;
 
-    /// <summary>Acquires as this owner, which re-enters whatever it already holds.</summary>
+    /// <summary>The owner to acquire as. If that owner already holds the lock, the acquire re-enters it.</summary>
     public LockOwner? Owner { get; init; }
 
     /// <summary>
-    /// Shown to operators as part of a new owner: up to 96 UTF-8 bytes without control characters. Default: the
-    /// current trace id.
+    /// A description that operators see with the lock: up to 96 UTF-8 bytes without control characters. Default: the
+    /// current trace id. It is ignored if the acquire uses an existing owner.
     /// </summary>
     public string? Label { get; init; }
 
     internal string[] NameArray { get; init; }
 
-    /// <summary>Null leaves the timeout to the provider.</summary>
+    /// <summary>
+    /// The wait timeout if the caller passes none: zero with a minimum hold time, so that a duplicate is rejected at
+    /// once. Otherwise null, which selects the provider's default.
+    /// </summary>
     internal TimeSpan? DefaultTimeout => MinHold > TimeSpan.Zero ? TimeSpan.Zero : null;
 
     internal LockMode Mode => Limit is not null ? LockMode.Semaphore : Shared ? LockMode.Shared : LockMode.Exclusive;
@@ -79,7 +93,10 @@ public sealed record LockRequest
     /// <summary>Returns the names, separated by commas.</summary>
     public override string ToString() => string.Join(", ", NameArray);
 
-    /// <summary>libpawl checks the other rules, but would see only the part before a NUL.</summary>
+    /// <summary>
+    /// Throws if a lock name is null or contains NUL. libpawl checks all other rules for names, but it takes C strings,
+    /// and would silently lock only the part before a NUL.
+    /// </summary>
     internal static void CheckName(string name)
     {
         ArgumentNullException.ThrowIfNull(name);
@@ -87,7 +104,7 @@ public sealed record LockRequest
             throw new InvalidLockNameException("A lock name must not contain NUL.");
     }
 
-    /// <summary>Checks the rules that involve two properties.</summary>
+    /// <summary>Throws if two options conflict. Each option's own range is checked when it is set.</summary>
     internal void Validate()
     {
         DurationRange.CheckLeaseFits(Lease, MaxHold);

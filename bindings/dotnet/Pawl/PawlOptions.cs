@@ -1,26 +1,36 @@
 namespace Pawl;
 
-/// <summary>The settings of a provider. Timeouts of the connection and TLS are parameters of its address.</summary>
+/// <summary>
+/// The settings of a provider. Connection timeouts and TLS are not set here, but in the store's URL or connection
+/// string.
+/// </summary>
 /// <remarks>A duration that is out of range throws <see cref="ArgumentOutOfRangeException"/> when it is set.</remarks>
 public sealed class PawlOptions
 {
     /// <summary>Prepended to every lock name. Applications that share locks must use the same prefix.</summary>
     public string? Prefix { get; set; }
 
-    /// <summary>How long a lock outlives a crash: 100 ms to 1 hour. Default 30 s.</summary>
+    /// <summary>
+    /// The time to live of a lock, which is renewed automatically. If the holder crashes, the lock becomes free within
+    /// this time. 100 ms to 1 hour. Default 30 s.
+    /// </summary>
     public TimeSpan? Lease { get; set => field = DurationRange.Lease.Check(value); }
 
-    /// <summary>How long <see cref="ILockProvider.AcquireAsync"/> waits if it is given no timeout. Default 5 s.</summary>
+    /// <summary>
+    /// How long <see cref="ILockProvider.AcquireAsync"/> waits if it is given no timeout. Default 5 s.
+    /// </summary>
     public TimeSpan? WaitTimeout { get; set => field = DurationRange.Wait.Check(value); }
 
     /// <summary>
-    /// <see cref="ILockHandle.LostToken"/> is canceled after this time: 100 ms to 30 days, or
-    /// <see cref="Timeout.InfiniteTimeSpan"/>. Default 180 s. A short value also shortens the default lease.
+    /// The maximum hold time, which keeps hung work from holding a lock forever. After it,
+    /// <see cref="ILockHandle.LostToken"/> is canceled. 100 ms to 30 days, or <see cref="Timeout.InfiniteTimeSpan"/>.
+    /// Default 180 s. A value below the default lease shortens that lease too.
     /// </summary>
     public TimeSpan? MaxHold { get; set => field = DurationRange.MaxHold.Check(value); }
 
     /// <summary>
-    /// The time from <see cref="MaxHold"/> to the forced release: 0 to 60 s, capped at a third of the lease. Default 5 s.
+    /// The time that work gets to stop after <see cref="MaxHold"/>, before its lock is released by force: 0 to 60 s,
+    /// capped at a third of the lease. Default 5 s.
     /// </summary>
     public TimeSpan? Grace { get; set => field = DurationRange.Grace.Check(value); }
 
@@ -38,9 +48,11 @@ public sealed class StoreCredentials(string password)
 {
     internal string Password { get; } = password ?? throw new ArgumentNullException(nameof(password));
 
-    /// <summary>Overrides the user name of the address.</summary>
+    /// <summary>The user name. It overrides the one in the store's URL or connection string.</summary>
     public string? UserName { get; init; }
 
-    /// <summary>When the password expires. If null, the callback is called once a minute.</summary>
+    /// <summary>
+    /// When the password expires. If null, <see cref="PawlOptions.Credentials"/> is called once a minute.
+    /// </summary>
     public DateTimeOffset? ExpiresOn { get; init; }
 }

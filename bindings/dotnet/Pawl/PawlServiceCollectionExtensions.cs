@@ -11,27 +11,37 @@ namespace Microsoft.Extensions.DependencyInjection;
 /// <summary>Adds pawl to an application's services.</summary>
 public static class PawlServiceCollectionExtensions
 {
-    /// <summary>Registers <see cref="ILockProvider"/> and <see cref="ILockAdmin"/> as singletons, and <see cref="IScopedLocks"/>.</summary>
+    /// <summary>
+    /// Registers <see cref="ILockProvider"/> and <see cref="ILockAdmin"/> as singletons, and
+    /// <see cref="IScopedLocks"/>.
+    /// </summary>
     /// <remarks>A missing address or an invalid setting stops the host at start-up. A store outage does not.</remarks>
     /// <param name="services">The application's services.</param>
     /// <param name="url">
-    /// A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>redis://host</c> or <c>memory://</c>.
+    /// A StackExchange.Redis or Npgsql connection string, or a store URL such as <c>redis://host</c> or
+    /// <c>memory://</c>.
     /// </param>
     /// <param name="configure">Changes the defaults for all locks.</param>
-    /// <exception cref="InvalidOperationException">A provider is already registered. Give the second one a key.</exception>
+    /// <exception cref="InvalidOperationException">
+    /// A provider is already registered. For a second one, call <c>AddKeyedPawl</c>.
+    /// </exception>
     public static IServiceCollection AddPawl(
         this IServiceCollection services, string? url, Action<PawlOptions>? configure = null) =>
         Add(services, key: null, () => url, section: null, configure);
 
-    /// <summary>Registers <see cref="ILockProvider"/> and <see cref="ILockAdmin"/> from a configuration section.</summary>
+    /// <summary>
+    /// Registers <see cref="ILockProvider"/> and <see cref="ILockAdmin"/> from a configuration section.
+    /// </summary>
     /// <remarks>An unknown key or an invalid value stops the host at start-up. A store outage does not.</remarks>
     /// <param name="services">The application's services.</param>
     /// <param name="section">
     /// <c>Url</c>, and optionally <c>Prefix</c>, <c>Lease</c>, <c>WaitTimeout</c>, <c>MaxHold</c> and <c>Grace</c>.
     /// A duration is written <c>"00:00:05"</c> or <c>"Infinite"</c>.
     /// </param>
-    /// <param name="configure">Runs after the section has been read.</param>
-    /// <exception cref="InvalidOperationException">A provider is already registered. Give the second one a key.</exception>
+    /// <param name="configure">Changes the options after they have been read from the section.</param>
+    /// <exception cref="InvalidOperationException">
+    /// A provider is already registered. For a second one, call <c>AddKeyedPawl</c>.
+    /// </exception>
     public static IServiceCollection AddPawl(
         this IServiceCollection services, IConfigurationSection section, Action<PawlOptions>? configure = null)
     {
@@ -39,8 +49,13 @@ public static class PawlServiceCollectionExtensions
         return Add(services, key: null, () => section[PawlSection.UrlKey], section, configure);
     }
 
-    /// <summary>Like <see cref="AddPawl(IServiceCollection, string, Action{PawlOptions})"/>, as keyed services.</summary>
-    /// <remarks>Inject them with <c>[FromKeyedServices(key)]</c>. The key is also the name of their options.</remarks>
+    /// <summary>
+    /// Like <see cref="AddPawl(IServiceCollection, string, Action{PawlOptions})"/>, as keyed services.
+    /// </summary>
+    /// <remarks>
+    /// Inject the services with <c>[FromKeyedServices(key)]</c>. Their <see cref="PawlOptions"/> are named options,
+    /// with the key as the name.
+    /// </remarks>
     public static IServiceCollection AddKeyedPawl(
         this IServiceCollection services, string key, string? url, Action<PawlOptions>? configure = null)
     {
@@ -51,7 +66,10 @@ public static class PawlServiceCollectionExtensions
     /// <summary>
     /// Like <see cref="AddPawl(IServiceCollection, IConfigurationSection, Action{PawlOptions})"/>, as keyed services.
     /// </summary>
-    /// <remarks>Inject them with <c>[FromKeyedServices(key)]</c>. The key is also the name of their options.</remarks>
+    /// <remarks>
+    /// Inject the services with <c>[FromKeyedServices(key)]</c>. Their <see cref="PawlOptions"/> are named options,
+    /// with the key as the name.
+    /// </remarks>
     public static IServiceCollection AddKeyedPawl(
         this IServiceCollection services, string key, IConfigurationSection section, Action<PawlOptions>? configure = null)
     {
@@ -60,13 +78,16 @@ public static class PawlServiceCollectionExtensions
         return Add(services, key, () => section[PawlSection.UrlKey], section, configure);
     }
 
-    // Settings are read when the provider is created, so that a test host can still replace them, or the provider.
+    // Registers the services of one provider. The settings are not read until the provider is created, so that a test
+    // host can still replace the settings or the whole provider.
     private static IServiceCollection Add(
         IServiceCollection services, string? key, Func<string?> getUrl,
             IConfigurationSection? section, Action<PawlOptions>? configure)
     {
         bool Has<T>() => services.Any(service => service.ServiceType == typeof(T) && Equals(service.ServiceKey, key));
-        if (Has<LockProvider>() && Has<ILockProvider>()) // a test host may have removed one, to replace it
+        // Reject a second call only if both services are still registered. A test host may remove one of them, and then
+        // call AddPawl again with its own store.
+        if (Has<LockProvider>() && Has<ILockProvider>())
         {
             throw new InvalidOperationException(key is null
                 ? "AddPawl was already called, directly or by AddPawlDistributedLock. For a second store, call AddKeyedPawl."
@@ -97,12 +118,14 @@ public static class PawlServiceCollectionExtensions
         AddScopedLocks(services, key);
         services.AddSingleton<IHostedService>(provider =>
         {
-            // Some containers give a singleton the scope that resolves it first. Here that is the root.
+            // Create ContainerRoot now, while `provider` is the root. Some containers build a singleton in the scope
+            // that first resolves it, and ContainerRoot would then mistake that scope for the root.
             provider.GetRequiredService<ContainerRoot>();
             return new ConnectAtStartup(() => Resolve<ILockProvider>(provider, key));
         });
 
-        // If the application has Pawl.AspNetCore, this call is its only registration.
+        // If the application references Pawl.AspNetCore, register its middleware and filters, so that AddPawl is the
+        // only call needed. This uses reflection, because this assembly does not reference ASP.NET Core.
         Type.GetType("Pawl.AspNetCore.PawlStartupFilter, Pawl.AspNetCore")?.GetMethod("Register")?.Invoke(null, [services]);
         return services;
     }
@@ -118,7 +141,8 @@ public static class PawlServiceCollectionExtensions
         IScopedLocks Create(IServiceProvider provider)
         {
             var locks = Resolve<ILockProvider>(provider, key);
-            var timeout = (locks as LockProvider)?.WaitTimeout // a decorator does not show its timeout
+            // If a decorator wraps the provider, its default timeout is not accessible, so read it from the options.
+            var timeout = (locks as LockProvider)?.WaitTimeout
                 ?? provider.GetRequiredService<IOptionsMonitor<PawlOptions>>().Get(key).WaitTimeout ?? LockProvider.DefaultWaitTimeout;
             return new ScopedLocks(locks, timeout, provider.GetRequiredService<ContainerRoot>().FindScope(provider));
         }

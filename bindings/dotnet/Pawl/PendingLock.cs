@@ -2,32 +2,47 @@ using System.Runtime.CompilerServices;
 
 namespace Pawl;
 
-/// <summary>An acquire in progress. The method that awaits it receives the handle, and can then re-enter the lock.</summary>
+/// <summary>
+/// An acquire in progress. The method that awaits it receives the handle, and can then re-enter the lock.
+/// </summary>
 /// <remarks>
-/// A mock returns <c>new PendingLock&lt;ILockHandle&gt;(handle)</c>, or a task, which converts implicitly. A decorator
-/// can return the task of an async method. If it also wraps the handle, re-entry needs the inner <see cref="ILockHandle.Owner"/> object.
+/// A mock can return <c>new PendingLock&lt;ILockHandle&gt;(handle)</c>, or a task, which converts implicitly. A
+/// decorator of <see cref="ILockProvider"/> can return the task of an async method. If the decorator also wraps the
+/// handle, its wrapper must return the inner handle's <see cref="ILockHandle.Owner"/> object, or nested calls cannot
+/// re-enter the lock.
 /// </remarks>
-/// <typeparam name="THandle"><see cref="ILockHandle"/>, which is nullable for a try.</typeparam>
+/// <typeparam name="THandle"><see cref="ILockHandle"/>. It is nullable for <c>TryAcquireAsync</c>.</typeparam>
 public readonly struct PendingLock<THandle> where THandle : class?, ILockHandle?
 {
-    // An async method cannot change its caller's flow, but GetResult runs in that flow. A ValueTask would not do:
-    // with the runtime async of .NET 11, its GetResult runs in a frame whose changes of an AsyncLocal are discarded.
-    // Joining the flow when the acquire starts would let the acquires of one Task.WhenAll re-enter each other.
+    // Why this is a custom awaitable: for re-entry, the lock must be recorded in an AsyncLocal of the method that
+    // awaits the acquire. An async method cannot change its caller's AsyncLocal, but an awaiter's GetResult can,
+    // because the caller runs it. A ValueTask would not work: with the runtime async of .NET 11, changes that its
+    // GetResult makes to an AsyncLocal are discarded. Recording the lock when the acquire starts would not work either:
+    // the parallel acquires of one Task.WhenAll would re-enter each other.
     private readonly Task<THandle>? task;
     private readonly bool ignoresContext;
 
-    /// <summary>Creates a completed acquire, for a mock. For a try, null means busy.</summary>
+    /// <summary>
+    /// Creates a completed acquire, for a mock. For <c>TryAcquireAsync</c>, a null handle means that the lock is busy.
+    /// </summary>
     public PendingLock(THandle handle) => task = Task.FromResult(handle);
 
     private PendingLock(Task<THandle>? task, bool ignoresContext) => (this.task, this.ignoresContext) = (task, ignoresContext);
 
-    /// <summary>Wraps the task of a mock or of another implementation.</summary>
+    /// <summary>
+    /// Converts a task, so that a mock or another implementation of <see cref="ILockProvider"/> can return it.
+    /// </summary>
     public static implicit operator PendingLock<THandle>(Task<THandle> task) => new(task, ignoresContext: false);
 
-    /// <summary>Wraps the task of a mock or of another implementation.</summary>
+    /// <summary>
+    /// Converts a task, so that a mock or another implementation of <see cref="ILockProvider"/> can return it.
+    /// </summary>
     public static implicit operator PendingLock<THandle>(ValueTask<THandle> task) => task.AsTask();
 
-    /// <summary>Converts to a task, as for <c>Task.WhenAll</c>. The method that awaits that task does not re-enter.</summary>
+    /// <summary>
+    /// Converts the acquire to a task, for example for <c>Task.WhenAll</c>. A method that awaits the task gets the
+    /// handle, but its nested calls do not re-enter the lock.
+    /// </summary>
     public Task<THandle> AsTask() => task ?? Task.FromResult<THandle>(null!);
 
     /// <summary>Chooses whether the awaiting method continues in its synchronization context, as for a task.</summary>

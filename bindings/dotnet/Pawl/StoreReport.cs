@@ -25,7 +25,7 @@ public sealed class StoreFinding
     /// <summary>The stable name of the check, such as "eviction".</summary>
     public required string Id { get; init; }
 
-    /// <summary>How serious it is.</summary>
+    /// <summary>How serious the finding is.</summary>
     public FindingSeverity Severity { get; init; }
 
     /// <summary>The address of the server concerned. Empty for the store as a whole.</summary>
@@ -34,13 +34,15 @@ public sealed class StoreFinding
     /// <summary>What was observed, in English.</summary>
     public required string Message { get; init; }
 
-    /// <summary>For translation: <see cref="Message"/> with <c>%s</c> in place of each of the <see cref="Arguments"/>.</summary>
+    /// <summary>
+    /// For translation: <see cref="Message"/> with <c>%s</c> in place of each of the <see cref="Arguments"/>.
+    /// </summary>
     public string Format { get; init; } = "";
 
-    /// <summary>The values in the message.</summary>
+    /// <summary>The values for the <c>%s</c> placeholders of <see cref="Format"/>, in order.</summary>
     public IReadOnlyList<string> Arguments { get; init; } = [];
 
-    /// <summary>What to do, in English. May be empty.</summary>
+    /// <summary>How to fix the problem, in English. May be empty.</summary>
     public string Fix { get; init; } = "";
 
     /// <summary>One line with the severity, the server, the message and the fix.</summary>

@@ -5,7 +5,10 @@ using Microsoft.AspNetCore.Http;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The JSON of dashboard/api.c. It is built from nodes, so the application's JSON options do not affect it.</summary>
+/// <summary>
+/// Serves the dashboard's JSON API, in the same format as the standalone dashboard (dashboard/api.c). The replies are
+/// built from JSON nodes, so the application's serializer options cannot change them.
+/// </summary>
 internal sealed class DashboardApi(ILockAdmin admin, string pattern)
 {
     private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000;
@@ -40,7 +43,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
         catch (PawlException error)
         {
             const int Status = StatusCodes.Status503ServiceUnavailable;
-            var parts = error.Message.Split(": ", 2); // the page can translate the first part
+            // Separate the fixed error text, which the page can translate, from the variable detail after it.
+            var parts = error.Message.Split(": ", 2);
             await SendAsync(http, Status, new()
             {
                 ["status"] = Status,
@@ -138,7 +142,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
         ["held_ms"] = Ms(holder.HeldFor),
         ["remaining_ms"] = Ms(holder.Remaining),
         ["lease_ms"] = Ms(holder.Lease),
-        // The pawl command may not exist on this platform. ILockAdmin does not remove a foreign lock.
+        // The page shows how to force-release the lock. Give C# code, because the pawl command may not exist on this
+        // platform. Give nothing for another library's lock, which ILockAdmin does not remove.
         ["break_command"] = info.IsForeign ? "" : "await lockAdmin.ForceReleaseAsync("
             + $"\"{JavaScriptEncoder.UnsafeRelaxedJsonEscaping.Encode(info.Name)}\", fencingToken: {holder.FencingToken});",
     };
@@ -163,7 +168,10 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
         ["args"] = new JsonArray([.. finding.Arguments.Select(argument => (JsonNode)argument)]),
     };
 
-    /// <summary>The states are in order of urgency, except that any running holder matters more than a minimum hold.</summary>
+    /// <summary>
+    /// Returns the holder whose state most needs attention. <see cref="LockHolderState"/> is in order of urgency,
+    /// except that <c>MinHold</c> ranks lowest, because that holder has already released.
+    /// </summary>
     private static LockHolder WorstHolder(LockInfo info) =>
         info.Holders.MaxBy(holder => holder.State == LockHolderState.MinHold ? -1 : (int)holder.State)!;
 

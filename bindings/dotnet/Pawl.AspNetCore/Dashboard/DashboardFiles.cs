@@ -5,7 +5,10 @@ using Microsoft.AspNetCore.StaticFiles;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The page of pawl-dashboard and its translations, which the project embeds from the same sources.</summary>
+/// <summary>
+/// Serves the dashboard's static files and translations. They are embedded in this assembly, from the same sources as
+/// the standalone pawl-dashboard.
+/// </summary>
 internal static partial class DashboardFiles
 {
     private static readonly FileExtensionContentTypeProvider ContentTypes = new();
@@ -14,7 +17,10 @@ internal static partial class DashboardFiles
     public static IEnumerable<string> Names =>
         typeof(DashboardFiles).Assembly.GetManifestResourceNames().Where(name => Path.GetExtension(name) != ".po");
 
-    /// <summary>The page's links need a final slash. The redirect is relative, because a proxy may have removed a prefix.</summary>
+    /// <summary>
+    /// Sends index.html. If the URL lacks the final slash that the page's relative links need, redirects to add it. The
+    /// redirect is relative, because a reverse proxy may have removed a prefix from the path.
+    /// </summary>
     public static Task SendPageAsync(HttpContext http)
     {
         var lastSegment = (http.Request.PathBase + http.Request.Path).ToUriComponent().Split('/')[^1];

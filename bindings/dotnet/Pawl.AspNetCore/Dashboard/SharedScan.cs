@@ -2,10 +2,14 @@ using System.Diagnostics;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>One read of the store that all viewers share. A failure is shared too, to spare a failing store.</summary>
+/// <summary>
+/// Caches an expensive read of the store, so that all viewers of the dashboard share it. A failure is cached too, so
+/// that the viewers do not add load to a failing store.
+/// </summary>
 internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
 {
-    // A scan is followed by a pause this many times as long, so it takes under 5 % of a server's time.
+    // After a scan, wait this many times its duration before the next one, so that the dashboard uses less than 5 % of
+    // the store's time.
     private const int PauseFactor = 20;
     private static readonly TimeSpan FailureLifetime = TimeSpan.FromSeconds(1);
 
@@ -13,7 +17,9 @@ internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
     private Task<T>? latest;
     private long endTimestamp;
     private TimeSpan pause;
-    private TimeSpan previousDuration = TimeSpan.FromMilliseconds(750); // limits the first pause
+
+    // The duration of the previous scan. The initial value limits the pause after the first scan to 15 s.
+    private TimeSpan previousDuration = TimeSpan.FromMilliseconds(750);
 
     public TimeSpan Age => Stopwatch.GetElapsedTime(Volatile.Read(ref endTimestamp));
 
@@ -38,7 +44,8 @@ internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime)
         try
         {
             var result = await read();
-            // Use the shorter of the last two scans. One that met a stall of the store would freeze the page for minutes.
+            // Base the pause before the next scan on the shorter of the last two scans. Otherwise a single scan that
+            // was slow because the store stalled would freeze the page for minutes.
             var duration = Stopwatch.GetElapsedTime(started);
             pause = PauseFactor * (duration < previousDuration ? duration : previousDuration);
             previousDuration = duration;

@@ -18,8 +18,9 @@ internal sealed class EndpointLock
     private readonly NameTemplate[] templates;
     private readonly TimeSpan? timeout, minHold;
 
+    /// <summary>Parses the name templates, and validates the settings.</summary>
     /// <exception cref="InvalidOperationException">
-    /// A name does not fit the method, or a setting is out of range.
+    /// A name template does not match the method's parameters, or a setting is out of range.
     /// </exception>
     public EndpointLock(LockAttribute settings, MethodInfo method, string? displayName)
     {
@@ -28,7 +29,8 @@ internal sealed class EndpointLock
         {
             templates = [.. settings.Names.Select(name => new NameTemplate(name, Parameters))];
             minHold = settings.MinHoldSeconds == 0 ? null : TimeSpan.FromSeconds(settings.MinHoldSeconds);
-            // A repeat that waited out the minimum hold time would run after all.
+            // With a minimum hold time, do not wait by default. A duplicate request that waited until that time had
+            // passed would get the lock and run, instead of being rejected.
             timeout = FromSeconds(settings.TimeoutSeconds) ?? (minHold is null ? null : TimeSpan.Zero);
             CheckSettings();
         }
@@ -42,10 +44,10 @@ internal sealed class EndpointLock
 
     public ParameterInfo[] Parameters { get; }
 
-    /// <summary>The headers that the names contain.</summary>
+    /// <summary>The HTTP headers that the name templates refer to with <c>{@header:NAME}</c>.</summary>
     public IEnumerable<string> HeaderKeys => templates.SelectMany(template => template.HeaderKeys);
 
-    /// <summary>The route values that the names contain.</summary>
+    /// <summary>The route values that the name templates refer to with <c>{@route:NAME}</c>.</summary>
     public IEnumerable<string> RouteKeys => templates.SelectMany(template => template.RouteKeys);
 
     public InvalidOperationException Invalid(string reason)
@@ -54,6 +56,7 @@ internal sealed class EndpointLock
         return new($"The lock{names} of {displayName} is invalid. {reason}");
     }
 
+    /// <summary>Resolves the lock provider that the settings select.</summary>
     /// <exception cref="InvalidOperationException">The provider is not registered.</exception>
     public ILockProvider GetProvider(IServiceProvider services) => settings.Provider is { } key
         ? services.GetKeyedService<ILockProvider>(key)
@@ -63,11 +66,18 @@ internal sealed class EndpointLock
 
     /// <summary>Acquires the lock, and runs the application's filters and the endpoint.</summary>
     /// <param name="call">The request, and the bound arguments in the order of the parameters.</param>
-    /// <param name="invoke">It must pass the token in place of the endpoint's own.</param>
-    /// <returns>Null if they ran. Otherwise the refusal, which the caller must use as the endpoint's result.</returns>
+    /// <param name="invoke">
+    /// Runs the application's filters and the endpoint. It must give the endpoint the token that it receives, which a
+    /// loss of the lock cancels.
+    /// </param>
+    /// <returns>
+    /// Null if the filters and the endpoint ran. If the lock was not acquired, the error reply, which the caller must
+    /// use as the endpoint's result.
+    /// </returns>
     public async Task<LockProblem?> RunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
     {
-        RequestLockSet.Of(call.HttpContext).Refusal = null; // an outer filter may be retrying
+        // An outer filter may be retrying the endpoint, so forget the error reply of the previous attempt.
+        RequestLockSet.Of(call.HttpContext).Refusal = null;
         var started = false;
         try
         {
@@ -83,7 +93,12 @@ internal sealed class EndpointLock
         }
     }
 
-    /// <exception cref="LockUsageException">The arguments now need a lock that is not among <paramref name="held"/>.</exception>
+    /// <summary>
+    /// Computes the lock names again, to detect that a filter has changed an argument since the acquire.
+    /// </summary>
+    /// <exception cref="LockUsageException">
+    /// The arguments now need a lock that is not among <paramref name="held"/>.
+    /// </exception>
     public void CheckNames(EndpointFilterInvocationContext call, string[] held)
     {
         if (Array.Find(FormatNames(call), name => !held.Contains(name)) is not { } needed)
@@ -117,12 +132,15 @@ internal sealed class EndpointLock
             return null;
         }
 
-        // If a later lock is busy, the endpoint does not run. A minimum hold would then reject the client's retry.
+        // If the endpoint has more locks to acquire, add the minimum hold time only once it has them all. Otherwise, if
+        // a later lock were busy, the endpoint would not run, but this lock would stay taken and reject the client's
+        // retry.
         var defersMinHold = minHold is not null && !chain.IsComplete;
         var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
         if (minHold is not null)
             locks.IgnoreDisconnect(settings.Scope);
-        // A try saves an exception for each busy request. Another provider's default timeout is unknown.
+        // TryAcquireAsync avoids the cost of throwing for each busy request, but needs an explicit timeout. The default
+        // timeout of a decorator or mock is unknown, so those get AcquireAsync.
         var handle = provider is LockProvider own
             ? await own.TryAcquireAsync(initial, GetTimeout(request) ?? own.WaitTimeout, http.RequestAborted)
             : await provider.AcquireAsync(initial, GetTimeout(request), http.RequestAborted);
@@ -140,7 +158,10 @@ internal sealed class EndpointLock
         return RequestLockSet.Of(http).Refusal = LockProblem.Refusal(reason);
     }
 
-    /// <summary>The minimum hold of a re-entry applies to the whole lock, and counts from its grant.</summary>
+    /// <summary>
+    /// Adds the minimum hold time to a lock that is already held, by re-entering it with that option and releasing the
+    /// re-entry. The time applies to the whole lock, and counts from its original grant.
+    /// </summary>
     private async Task AddMinHoldAsync(ILockProvider provider, LockRequest request, ILockHandle handle)
     {
         handle.ThrowIfLost();
@@ -160,22 +181,30 @@ internal sealed class EndpointLock
             throw new ArgumentException($"Scope is {settings.Scope}, but must be Request or Action.");
         if (Parameters.FirstOrDefault(HidesCancellationToken) is { } hiding)
             throw new ArgumentException($"A loss cannot cancel the token in '{hiding.Name}'. Make it a parameter.");
-        CreateRequest(settings.GetName is null ? [.. settings.Names] : ["name"], label: null, minHold); // checks the rest
+        // Build a request only for its validation: LockRequest throws if one of the remaining settings is out of range.
+        CreateRequest(settings.GetName is null ? [.. settings.Names] : ["name"], label: null, minHold);
     }
 
     /// <summary>
-    /// A timeout of zero never re-enters. But a request that has the lock already, from middleware or from an earlier
-    /// run of the pipeline, is not a duplicate of itself. It gets the shortest timeout that does re-enter.
+    /// Returns the endpoint's wait timeout, but 1 ms instead of zero if this HTTP request already holds the lock.
     /// </summary>
+    /// <remarks>
+    /// The request may have the lock from middleware, or from an earlier run of the pipeline. A timeout of zero never
+    /// re-enters, so the request would be rejected as a duplicate of itself.
+    /// </remarks>
     private TimeSpan? GetTimeout(LockRequest request) =>
         timeout == TimeSpan.Zero && ReentryFrame.OfCaller().Any(frame => frame.HasNameOf(request))
             ? ReentryFrame.ShortestReentrantTimeout
             : timeout;
 
-    /// <exception cref="InvalidLockNameException">A value is null or empty. All such requests would share one lock.</exception>
+    /// <summary>Computes the lock names for one request.</summary>
+    /// <exception cref="InvalidLockNameException">
+    /// A value in a name is null or empty. If that were allowed, all such requests would share one lock.
+    /// </exception>
     private string[] FormatNames(EndpointFilterInvocationContext call)
     {
-        // The name must not depend on the request's language. An application's ToString takes no culture.
+        // Switch to the invariant culture, so that requests in different languages get the same lock name. The culture
+        // cannot be passed as an argument, because the ToString of an application's type takes none.
         var culture = CultureInfo.CurrentCulture;
         CultureInfo.CurrentCulture = CultureInfo.InvariantCulture;
         try
@@ -232,7 +261,8 @@ internal sealed class EndpointLock
     {
         if (Activity.Current is { IdFormat: ActivityIdFormat.W3C } activity)
             return activity.TraceId.ToHexString();
-        // Applications often copy TraceIdentifier from a header, so it may not be a valid label.
+        // The id becomes the lock owner's label, which has a length limit and allows no control characters.
+        // Applications often copy TraceIdentifier from a client's header, so shorten it and keep only printable ASCII.
         var id = http.TraceIdentifier;
         return id.Length <= MaxLabelLength && !id.AsSpan().ContainsAnyExceptInRange(' ', '~')
             ? id

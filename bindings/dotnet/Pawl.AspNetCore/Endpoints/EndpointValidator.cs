@@ -9,16 +9,22 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>A filter that acquires a lock. It is also part of its endpoint's metadata.</summary>
+/// <summary>A filter that acquires a lock. It is also in its endpoint's metadata, where pawl looks it up.</summary>
 internal interface ILockFilter
 {
-    /// <summary>Null if the endpoint ignores the filter.</summary>
+    /// <summary>
+    /// The lock that the filter acquires. Null if the filter was never built, because this kind of endpoint does not
+    /// run filters.
+    /// </summary>
     EndpointLock? Lock { get; }
 }
 
-/// <summary>Builds all endpoints at start-up, so that an invalid lock stops the host instead of failing requests.</summary>
+/// <summary>
+/// Builds all endpoints at start-up, so that an invalid lock stops the host instead of failing requests.
+/// </summary>
 internal static class EndpointValidator
 {
+    /// <summary>Checks the locks of all endpoints.</summary>
     /// <exception cref="InvalidOperationException">A lock is invalid, or would have no effect.</exception>
     public static void Validate(IServiceProvider services)
     {
@@ -27,7 +33,8 @@ internal static class EndpointValidator
             .ToList();
         endpoints.ForEach(RejectIgnoredAttribute);
 
-        // With conventional routing, one action has an endpoint for each route.
+        // Group the endpoints by lock. With conventional routing, one action has an endpoint for each route, and a
+        // route value in its lock name only has to exist in one of them.
         var endpointsByLock =
             from endpoint in endpoints
             from filter in endpoint.Metadata.GetOrderedMetadata<ILockFilter>()
@@ -43,7 +50,13 @@ internal static class EndpointValidator
         }
     }
 
-    /// <summary>The texts "1" and "01" bind to one number, and in MVC a form field overrides a route value.</summary>
+    /// <summary>
+    /// Throws if a lock name uses the raw text of a route value or header that the method also binds to a parameter.
+    /// </summary>
+    /// <remarks>
+    /// Two requests for the same resource could then get different locks: the texts "1" and "01" bind to the same
+    /// number, and in MVC a form field overrides a route value.
+    /// </remarks>
     private static void RejectRawTextOfBoundValue(EndpointLock endpointLock, Endpoint endpoint)
     {
         var action = endpoint.Metadata.GetMetadata<ControllerActionDescriptor>();

@@ -7,11 +7,16 @@ using Microsoft.Extensions.Logging;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The non-public members of ASP.NET Core that pawl uses. No other file does.</summary>
+/// <summary>All access to non-public members of ASP.NET Core. No other file uses such members.</summary>
 /// <remarks>
-/// There is no public way to add a filter to all endpoints, or to keep it the innermost: the final conventions run after
-/// the filters are built. If a member is missing, locks still exclude, and a loss still cancels and fails the request.
-/// But code that commits without the token may miss the loss, so pawl warns at start-up.
+/// <para>
+/// pawl needs an innermost filter on every endpoint, to throw a lost lock before an outer filter commits. There is no
+/// public way to add one, because the final conventions run after the filters are built.
+/// </para>
+/// <para>
+/// If a version of ASP.NET Core lacks a member, mutual exclusion still holds, and a loss still cancels and fails the
+/// request. But code that commits without the cancellation token may miss the loss, so pawl warns at start-up.
+/// </para>
 /// </remarks>
 internal static class FrameworkInternals
 {
@@ -20,7 +25,8 @@ internal static class FrameworkInternals
 
     public static readonly FieldInfo? FilterFactories = typeof(EndpointBuilder).GetField("_filterFactories", Private);
 
-    // The trimmer keeps these, because their names are constants.
+    // These lookups also work in a trimmed application: the type and member names are constants, so the trimmer keeps
+    // the members.
     private static readonly FieldInfo? Group =
         Type.GetType(Namespace + "RouteGroupBuilder+GroupEndpointDataSource" + Assembly)?.GetField("_routeGroupBuilder", Private);
     private static readonly FieldInfo? Routes =

@@ -5,10 +5,15 @@ using Microsoft.AspNetCore.Mvc.Filters;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The outer filter of a controller action, which acquires. See <see cref="RequestLockSet"/>.</summary>
+/// <summary>
+/// The filter that acquires the lock of a controller action, after model validation and before the application's action
+/// filters. <see cref="RequestLockSet"/> shows how the filters are nested.
+/// </summary>
 internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncActionFilter, IOrderedFilter, ILockFilter
 {
-    private const int ModelValidationOrder = -2000; // ModelStateInvalidFilter.Order
+    // The order of MVC's ModelStateInvalidFilter. The lock comes right after it, so a request that it rejects takes no
+    // lock.
+    private const int ModelValidationOrder = -2000;
 
     public int Order => ModelValidationOrder + 1;
 
@@ -39,7 +44,10 @@ internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncAction
     }
 }
 
-/// <summary>Stops an action if a filter has changed a value in the name of one of its locks.</summary>
+/// <summary>
+/// Fails the request if a filter has changed an argument that is part of a lock name, because the action would then run
+/// under the wrong lock.
+/// </summary>
 internal sealed class NameActionFilter(ParameterInfo[] parameters) : IActionFilter, IOrderedFilter
 {
     public int Order => int.MaxValue;
@@ -49,10 +57,15 @@ internal sealed class NameActionFilter(ParameterInfo[] parameters) : IActionFilt
     public void OnActionExecuted(ActionExecutedContext context) { }
 }
 
-/// <summary>The inner filter of every action and Razor page, which shows a loss to the filters that would commit.</summary>
+/// <summary>
+/// The innermost filter of every action and Razor page. It throws if a lock is lost, so that the application's filters
+/// around it see an exception and do not commit.
+/// </summary>
 internal sealed class LossActionFilter : IActionFilter, IPageFilter, IFilterProvider
 {
-    public int Order => int.MinValue; // as a provider, it finishes last
+    // MVC calls OnProvidersExecuted last on the provider with the lowest order, so this filter is appended after all
+    // others.
+    public int Order => int.MinValue;
 
     public void OnProvidersExecuting(FilterProviderContext context) { }
 

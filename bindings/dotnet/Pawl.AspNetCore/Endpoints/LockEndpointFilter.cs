@@ -4,14 +4,18 @@ using Microsoft.AspNetCore.Mvc.Controllers;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The outer filter of a minimal API endpoint, which acquires. See <see cref="RequestLockSet"/>.</summary>
+/// <summary>
+/// The filter that acquires the lock of a minimal API endpoint, before the application's endpoint filters run.
+/// <see cref="RequestLockSet"/> shows how the filters are nested.
+/// </summary>
 internal sealed class LockEndpointFilter(EndpointBuilder endpoint, LockAttribute settings) : ILockFilter
 {
     public EndpointLock? Lock { get; private set; }
 
     public void Apply()
     {
-        // The first filter is the outermost. A group's lock is acquired before its endpoint's.
+        // Filters run in list order. Insert this one before the application's filters, but after the locks that were
+        // added earlier, so that a route group's lock is acquired before its endpoint's.
         var earlierLocks = endpoint.Metadata.OfType<LockEndpointFilter>().Count();
         endpoint.FilterFactories.Insert(earlierLocks, Create);
         LossEndpointFilter.AddTo(endpoint);
@@ -28,8 +32,8 @@ internal sealed class LockEndpointFilter(EndpointBuilder endpoint, LockAttribute
             && parameters.Any(parameter => parameter.ParameterType != typeof(HttpContext));
         return async call =>
         {
-            // If an argument could not be bound, ASP.NET Core runs the filters with default values, but not the
-            // handler. A name made of those values would lock somebody else's resource.
+            // Skip the lock if an argument could not be bound. ASP.NET Core then runs the filters with default values,
+            // but not the handler. A name made of those values, such as id 0, would lock an unrelated resource.
             if (bindsArguments && call.HttpContext.Response.StatusCode == StatusCodes.Status400BadRequest)
                 return await next(call);
             object? result = null;

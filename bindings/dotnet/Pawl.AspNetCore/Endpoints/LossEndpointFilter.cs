@@ -8,10 +8,16 @@ using FilterFactory = System.Func<
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The inner endpoint filter, which shows a loss to the filters that would commit.</summary>
+/// <summary>
+/// The innermost endpoint filter. It throws if a lock is lost, so that the application's filters around it see an
+/// exception and do not commit.
+/// </summary>
 internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
 {
-    /// <summary>Adds the filter so that it stays inside all filters that are added later, as by a group's endpoints.</summary>
+    /// <summary>
+    /// Adds this filter to an endpoint, and keeps it the innermost even if more filters are added later. That happens
+    /// when a route group has the lock, and its endpoints add their own filters.
+    /// </summary>
     public static void AddTo(EndpointBuilder endpoint)
     {
         if (endpoint.FilterFactories.Any(factory => factory.Target is LossEndpointFilter))
@@ -21,20 +27,28 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
             field.SetValue(endpoint, new ListWithFixedEnd(endpoint.FilterFactories));
     }
 
-    /// <summary>The last convention of every endpoint, because any of them can call <see cref="IScopedLocks"/>.</summary>
+    /// <summary>
+    /// Adds the checks for a lost lock to an endpoint. This is applied to every endpoint as its last convention,
+    /// because even an endpoint without [Lock] can acquire locks through <see cref="IScopedLocks"/>.
+    /// </summary>
     public static void Apply(EndpointBuilder endpoint)
     {
         var hasFilters = endpoint.FilterFactories.Count > 0 || endpoint.Metadata.OfType<ControllerActionDescriptor>().Any();
-        if (hasFilters) // a first filter would change how a minimal API's result is serialized
+        // Do not give a filter to a minimal API endpoint that has none: that would change how ASP.NET Core serializes
+        // its result.
+        if (hasFilters)
             AddTo(endpoint);
         if (endpoint.RequestDelegate is { } handler)
             endpoint.RequestDelegate = http => RunWithResultAsync(http, handler, hasFilters);
     }
 
-    /// <summary>The handler also writes its result. <see cref="GuardedResponseBody"/> throws a loss before that.</summary>
+    /// <summary>
+    /// Runs the endpoint's request delegate, which also writes the response, and then throws if a lock was lost.
+    /// <see cref="GuardedResponseBody"/> covers a loss that is known before the first write.
+    /// </summary>
     /// <remarks>
-    /// A serializer that a loss cancels returns quietly. Without an exception, middleware would commit the partial work,
-    /// or send the partial reply from its buffer as a complete one.
+    /// If a loss cancels the JSON serializer, the serializer returns without an exception. Unless this method threw,
+    /// middleware would commit the partial work, or send the partial response from its buffer as a complete one.
     /// </remarks>
     private static async Task RunWithResultAsync(HttpContext http, RequestDelegate handler, bool hasFilters)
     {
@@ -60,7 +74,9 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
             throw new InvalidOperationException($"A filter of '{endpoint.DisplayName}' would not see a lost lock. Call"
                 + " WithLock on the endpoint, after AddEndpointFilter.");
         }
-        if (endpoint.FilterFactories.Count == 1) // an action without endpoint filters
+        // This is the only endpoint filter, so the endpoint is a controller action, which LossActionFilter already
+        // checks.
+        if (endpoint.FilterFactories.Count == 1)
             return next;
         return async call =>
         {
@@ -82,6 +98,9 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
         };
     }
 
+    /// <summary>
+    /// A filter list whose <c>Add</c> inserts before the last element, so that the last filter stays the innermost.
+    /// </summary>
     private sealed class ListWithFixedEnd(IEnumerable<FilterFactory> factories)
         : List<FilterFactory>(factories), ICollection<FilterFactory>
     {

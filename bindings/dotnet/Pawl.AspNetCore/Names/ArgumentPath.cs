@@ -6,7 +6,10 @@ using Microsoft.AspNetCore.Http;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>A placeholder such as <c>{cart.Lines.Sku}</c>: an argument, and steps through properties and collections.</summary>
+/// <summary>
+/// Reads the values for a placeholder in a lock name, such as <c>{cart.Lines.Sku}</c>. The path starts at an argument
+/// of the endpoint, and leads through properties and collections.
+/// </summary>
 internal sealed class ArgumentPath
 {
     private const string TrimmedMembers = "A member that was trimmed is reported as missing, at start-up.";
@@ -14,10 +17,17 @@ internal sealed class ArgumentPath
     private readonly string path;
     private readonly string? format;
     private readonly int position;
-    private readonly List<PropertyInfo?> steps = []; // null steps to the elements of a collection
-    private Type type; // of the values after the last step
 
-    /// <exception cref="FormatException">The path does not lead to values with a stable text.</exception>
+    // The properties to read, in order. A null entry means "continue with each element of this collection".
+    private readonly List<PropertyInfo?> steps = [];
+
+    // The type of the values at the end of the path.
+    private Type type;
+
+    /// <summary>Resolves the path against the parameters of the endpoint's method.</summary>
+    /// <exception cref="FormatException">
+    /// The path does not exist, or ends at a type whose equal values can print differently.
+    /// </exception>
     public ArgumentPath(string path, string? format, ParameterInfo[] parameters)
     {
         (this.path, this.format) = (path, format);
@@ -40,8 +50,12 @@ internal sealed class ArgumentPath
     private string NoStableText =>
         $"{{{path}}} is a {type.Name}, which has no stable text. Name a property that is a string, a number, a Guid or a date.";
 
-    /// <summary>Returns the text of a path without a collection. A null value gives null.</summary>
-    /// <exception cref="LockUsageException">The value has no stable text.</exception>
+    /// <summary>
+    /// Returns the value as text, or null if the value is null. Only for a path that contains no collection.
+    /// </summary>
+    /// <exception cref="LockUsageException">
+    /// A value has only a default <c>ToString</c>, which cannot identify a resource.
+    /// </exception>
     public string? Read(EndpointFilterInvocationContext call)
     {
         var value = call.Arguments[position];
@@ -50,8 +64,12 @@ internal sealed class ArgumentPath
         return Format(value);
     }
 
-    /// <summary>Returns the text of each element. A null element gives null, and a null collection counts as empty.</summary>
-    /// <exception cref="LockUsageException">A value has no stable text.</exception>
+    /// <summary>
+    /// Returns the text of each element. A null element gives null, and a null collection counts as empty.
+    /// </summary>
+    /// <exception cref="LockUsageException">
+    /// A value has only a default <c>ToString</c>, which cannot identify a resource.
+    /// </exception>
     public IEnumerable<string?> ReadAll(EndpointFilterInvocationContext call)
     {
         IEnumerable<object?> values = [call.Arguments[position]];

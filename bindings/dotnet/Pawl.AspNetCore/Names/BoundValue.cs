@@ -8,13 +8,18 @@ using Microsoft.AspNetCore.Mvc.ModelBinding;
 namespace Pawl.AspNetCore;
 
 /// <summary>A parameter, or a property of one, that ASP.NET Core fills from a named value of the request.</summary>
-/// <param name="Path">Its placeholder, without the braces.</param>
-/// <param name="Key">Its name in the request.</param>
+/// <param name="Path">
+/// How a lock name template refers to the value, without the braces, such as <c>request.OrderId</c>.
+/// </param>
+/// <param name="Key">The name under which the request supplies the value, such as a route key or header name.</param>
 /// <param name="IsParsedHeader">True if it is a header that is converted to another type than string.</param>
 internal sealed record BoundValue(string Path, string Key, bool IsParsedHeader)
 {
+    /// <summary>
+    /// Returns the values that ASP.NET Core binds for a parameter: the parameter itself, or each of its properties.
+    /// </summary>
     /// <param name="parameter">A parameter of the endpoint's method.</param>
-    /// <param name="action">Null for a minimal API.</param>
+    /// <param name="action">The MVC action, or null for a minimal API.</param>
     public static IEnumerable<BoundValue> In(ParameterInfo parameter, ActionDescriptor? action)
     {
         var (name, type) = (parameter.Name!, parameter.ParameterType);
@@ -28,12 +33,16 @@ internal sealed record BoundValue(string Path, string Key, bool IsParsedHeader)
     {
         if (action is null)
             return parameter.IsDefined(typeof(AsParametersAttribute));
-        // A greedy source, such as the body or a service, supplies the whole object.
+        // MVC binds the properties one by one, unless the source is "greedy". A greedy source, such as the body or a
+        // service, supplies the whole object.
         var binding = action.Parameters.FirstOrDefault(each => each.Name == parameter.Name)?.BindingInfo;
         return binding?.BindingSource is not { IsGreedy: true };
     }
 
-    /// <summary>A record has its attributes on the parameters of its constructor.</summary>
+    /// <summary>
+    /// Returns the attributes of a property, and of any constructor parameter with the same name. A positional record
+    /// has attributes such as [FromRoute] on that parameter.
+    /// </summary>
     [UnconditionalSuppressMessage("Trimming", "IL2075", Justification = "ASP.NET Core keeps the constructors that it calls.")]
     private static IEnumerable<Attribute> AttributesOf(PropertyInfo property) => property.DeclaringType!.GetConstructors()
         .SelectMany(constructor => constructor.GetParameters())

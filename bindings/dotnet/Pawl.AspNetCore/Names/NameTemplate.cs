@@ -9,10 +9,12 @@ namespace Pawl.AspNetCore;
 /// <summary>A lock name with placeholders for the arguments of a method and for values of the request.</summary>
 internal sealed partial class NameTemplate
 {
-    private readonly List<Part?> parts = []; // null stands for an element of the collection
+    // The literal texts and placeholders of the name, in order. Null marks the placeholder that refers to a collection.
+    private readonly List<Part?> parts = [];
     private Func<EndpointFilterInvocationContext, IEnumerable<string>>? elements;
 
-    /// <exception cref="FormatException">The template does not fit the parameters.</exception>
+    /// <summary>Parses a template such as <c>lock:order:{id}</c>.</summary>
+    /// <exception cref="FormatException">The template is malformed, or does not match the parameters.</exception>
     public NameTemplate(string template, ParameterInfo[] parameters)
     {
         if (string.IsNullOrEmpty(template))
@@ -35,18 +37,23 @@ internal sealed partial class NameTemplate
         }
     }
 
-    /// <summary>The route values that the name contains.</summary>
+    /// <summary>The route values that the template refers to with <c>{@route:NAME}</c>.</summary>
     public List<string> RouteKeys { get; } = [];
 
-    /// <summary>The headers that the name contains.</summary>
+    /// <summary>The HTTP headers that the template refers to with <c>{@header:NAME}</c>.</summary>
     public List<string> HeaderKeys { get; } = [];
 
-    /// <summary>The quoted path of the name's collection, if it has one.</summary>
+    /// <summary>
+    /// The path of the placeholder that refers to a collection, in quotes for error messages. Null if there is none.
+    /// </summary>
     public string? Collection { get; private set; }
 
     public bool HasCollection => elements is not null;
 
-    /// <summary>Returns one name, or one for each element of the collection. Enumerate it in the invariant culture.</summary>
+    /// <summary>
+    /// Returns the lock name for a request, or one name per element if the template refers to a collection. The result
+    /// is lazy, so the invariant culture must still be current while it is enumerated.
+    /// </summary>
     /// <exception cref="InvalidLockNameException">A value is null or empty.</exception>
     public IEnumerable<string> Format(EndpointFilterInvocationContext call) =>
         elements?.Invoke(call).Select(element => Join(call, element)) ?? [Join(call, element: null)];
@@ -70,7 +77,9 @@ internal sealed partial class NameTemplate
                 return call => Require("A signed-in user", IdOf(call.HttpContext.User));
             case ("@claim", not null):
                 return call => Require($"The claim '{key}'", call.HttpContext.User.FindFirstValue(key));
-            case ("@header", not null): // of a repeated header, the application might use any one value
+            // Require exactly one value. If the header is repeated, the application might use another value than the
+            // lock does.
+            case ("@header", not null):
                 HeaderKeys.Add(key);
                 return call => Require($"Exactly one header '{key}'", call.HttpContext.Request.Headers[key] is [var only] ? only : null);
             case ("@route", not null):
@@ -98,10 +107,16 @@ internal sealed partial class NameTemplate
         return null;
     }
 
-    /// <summary>A token's "sub" keeps that name only if the application does not map its claims.</summary>
+    /// <summary>
+    /// Returns the id of the signed-in user. A JWT has it in the claim "sub", which ASP.NET Core renames to
+    /// <c>NameIdentifier</c> unless the application has disabled claim mapping.
+    /// </summary>
     private static string? IdOf(ClaimsPrincipal user) => user.FindFirstValue(ClaimTypes.NameIdentifier) ?? user.FindFirstValue("sub");
 
-    /// <summary>All requests without the value would share one lock.</summary>
+    /// <summary>
+    /// Returns the text of a placeholder, or throws if it is null or empty. Otherwise all requests that lack the value
+    /// would share one lock.
+    /// </summary>
     private static string Require(string description, string? text) =>
         string.IsNullOrEmpty(text) ? throw new InvalidLockNameException($"{description} is required.") : text;
 }

@@ -7,13 +7,17 @@ using System.Runtime.CompilerServices;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The text of a value in a lock name. Equal values have the same text, on every machine.</summary>
+/// <summary>
+/// Converts values to text for lock names. The text must be stable: equal values must give the same text on every
+/// machine, or two requests for one resource would get different locks.
+/// </summary>
 internal static class NameValue
 {
     private const string IsoTime = "HH:mm:ss.FFFFFFF", IsoDateTime = "yyyy-MM-ddT" + IsoTime;
     private const string NoTrailingZeros = "0.############################";
 
-    // Other types of .NET, such as tuples and JsonElement, can print equal values differently.
+    // The .NET types that a lock name may contain, besides primitives and enums. Other types, such as tuples and
+    // JsonElement, can print equal values differently, which would give one resource two locks.
     private static readonly HashSet<Type> StableTypes =
     [
         typeof(string), typeof(Guid), typeof(byte[]), typeof(Uri), typeof(Version), typeof(IPAddress), typeof(IPEndPoint),
@@ -21,7 +25,10 @@ internal static class NameValue
         typeof(DateTime), typeof(DateTimeOffset), typeof(DateOnly), typeof(TimeOnly), typeof(TimeSpan),
     ];
 
-    /// <summary>Whether a name may contain the type. An application's type is trusted if its author wrote its text.</summary>
+    /// <summary>
+    /// Returns whether equal values of the type give the same text, so that a lock name may contain it. An
+    /// application's type is trusted if it implements <c>IFormattable</c> or has a hand-written <c>ToString</c>.
+    /// </summary>
     [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = "An override of ToString is never trimmed.")]
     public static bool IsStable(Type type)
     {
@@ -29,35 +36,44 @@ internal static class NameValue
             return true;
         if (IsOfDotNet(type) || type.IsAssignableTo(typeof(IEnumerable)))
             return false;
-        // Native AOT does not tell whether a type overrides ToString. There, Format finds it out.
+        // Under Native AOT, reflection cannot show whether a type overrides ToString. Accept the type for now: Format
+        // rejects a default ToString when it sees an actual value.
         if (type.IsAssignableTo(typeof(IFormattable)) || !RuntimeFeature.IsDynamicCodeSupported)
             return true;
         return type.GetMethod(nameof(ToString), Type.EmptyTypes) is { } method
             && !IsOfDotNet(method.DeclaringType!) && !method.IsDefined(typeof(CompilerGeneratedAttribute), inherit: false);
     }
 
-    /// <summary>Call it in the invariant culture.</summary>
-    /// <returns>Null if the value turns out to have no stable text.</returns>
+    /// <summary>
+    /// Returns the text of a value for a lock name. The caller must have made the invariant culture current.
+    /// </summary>
+    /// <returns>Null if the value has only the default <c>ToString</c> of an object or a record.</returns>
     public static string? Format(object value, string? format) => value switch
     {
         string text => text,
         byte[] bytes => Convert.ToHexString(bytes),
         decimal number => decimal.Parse(number.ToString(NoTrailingZeros)).ToString(format),
-        0d or 0f => 0d.ToString(format), // also the negative zero
+        // Negative zero equals zero, so it must not print as "-0".
+        0d or 0f => 0d.ToString(format),
         Half number when number == Half.Zero => 0d.ToString(format),
-        // DateTime's equality ignores Kind. With any other kind, a format could print the machine's time zone.
+        // Two DateTime values are equal even if their Kind differs, so give them all the same Kind. Use UTC, because
+        // with any other kind a format could print the machine's time zone.
         DateTime time => DateTime.SpecifyKind(time, DateTimeKind.Utc).ToString(format ?? IsoDateTime),
         DateTimeOffset time => time.ToUniversalTime().ToString(format ?? IsoDateTime + "Z"),
         DateOnly day => day.ToString(format ?? "O"),
         TimeOnly time => time.ToString(format ?? IsoTime),
-        // Uri's equality ignores the user and the fragment.
+        // Leave out the user info and the fragment. Uri.Equals ignores them, and equal values must give the same lock
+        // name.
         Uri { IsAbsoluteUri: true, Scheme: not "mailto" } uri =>
             uri.GetComponents(UriComponents.HttpRequestUrl, UriFormat.SafeUnescaped),
         IFormattable formattable => formattable.ToString(format, null),
         _ => HandwrittenText(value),
     };
 
-    /// <summary>Returns null for the default text of an object or a record.</summary>
+    /// <summary>
+    /// Returns <c>value.ToString()</c>, or null if that is only the type name or the compiler-generated text of a
+    /// record.
+    /// </summary>
     private static string? HandwrittenText(object value)
     {
         var (text, type) = (value.ToString() ?? "", value.GetType());

@@ -9,7 +9,10 @@ using Microsoft.Extensions.DependencyInjection;
 namespace Pawl.AspNetCore;
 
 /// <summary>Lists 409 and 503 for each locked endpoint in OpenAPI, unless the endpoint describes them itself.</summary>
-/// <remarks>ASP.NET Core infers the 200 only if no reply is declared, so a declaration must not simply be added.</remarks>
+/// <remarks>
+/// ASP.NET Core infers the 200 response only for an endpoint that declares no response. Simply declaring 409 and 503
+/// would therefore remove the 200 from the document.
+/// </remarks>
 internal sealed class LockApiDescription(IServiceProvider services) : IApiDescriptionProvider
 {
     private const string ContentType = "application/problem+json";
@@ -17,10 +20,14 @@ internal sealed class LockApiDescription(IServiceProvider services) : IApiDescri
 
     public int Order => 0;
 
-    /// <summary>For a minimal API endpoint, after all of its conventions.</summary>
+    /// <summary>
+    /// Adds the 409 and 503 responses to the metadata of a minimal API endpoint. Call it after all conventions have
+    /// run, so that the endpoint's own declarations are known.
+    /// </summary>
     public static void AddReplies(IList<object> metadata)
     {
-        // For a handler that returns a string, .NET 8 adds a reply without a type, which its API explorer then drops.
+        // A response without a type does not count as declared. .NET 8 adds one for a handler that returns a string,
+        // but its API explorer then drops it, so the 200 must be declared again here.
         var replies = metadata.OfType<IProducesResponseTypeMetadata>().ToList();
         var declared = replies.Where(reply => reply.Type is not null).Select(reply => reply.StatusCode)
             .Concat(metadata.OfType<IApiResponseMetadataProvider>().Select(reply => reply.StatusCode)).ToList();
@@ -36,7 +43,10 @@ internal sealed class LockApiDescription(IServiceProvider services) : IApiDescri
 
     public void OnProvidersExecuting(ApiDescriptionProviderContext context) { }
 
-    /// <summary>For controller actions, after their other replies have been inferred.</summary>
+    /// <summary>
+    /// Adds the 409 and 503 responses to each controller action with a lock, after MVC has inferred its other
+    /// responses.
+    /// </summary>
     public void OnProvidersExecuted(ApiDescriptionProviderContext context)
     {
         foreach (var api in context.Results)

@@ -4,10 +4,12 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>Sends a <see cref="LockProblem"/> where <c>UseExceptionHandler</c> or the developer page would send 500.</summary>
+/// <summary>
+/// Sends a <see cref="LockProblem"/> where <c>UseExceptionHandler</c> or the developer page would send 500.
+/// </summary>
 /// <remarks>
-/// ASP.NET Core calls handlers in the order of their registration. The application's take precedence in any order, so
-/// this one first calls those that were registered after <c>AddPawl</c>.
+/// ASP.NET Core calls exception handlers in the order of their registration. The application's handlers must take
+/// precedence even if they were registered after <c>AddPawl</c>, so this handler calls those first.
 /// </remarks>
 internal sealed class LockExceptionHandler : IExceptionHandler, IDeveloperPageExceptionFilter
 {

@@ -3,16 +3,25 @@ using Microsoft.AspNetCore.Mvc.Filters;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The outermost filter of results. It sends a <see cref="LockProblem"/> whatever the application's filters make of it.</summary>
+/// <summary>
+/// The outermost result filter. It sends a <see cref="LockProblem"/> directly, so that the application's filters cannot
+/// wrap or replace it.
+/// </summary>
 /// <remarks>
 /// Many applications wrap every result in a common format, and report a result of an unknown type as a success. The
 /// client would then get 200 for a request that did not run.
 /// </remarks>
 internal sealed class RefusalFilter : IAsyncAlwaysRunResultFilter, IFilterProvider
 {
-    public int Order => int.MinValue; // as a provider, it finishes last
+    // MVC calls OnProvidersExecuted last on the provider with the lowest order, so this filter is inserted before all
+    // others.
+    public int Order => int.MinValue;
 
-    /// <summary>The lock is normally an endpoint's first filter. This covers filters that were inserted before it.</summary>
+    /// <summary>
+    /// Adds an outermost endpoint filter that restores the error reply of a request that did not get its lock. It is
+    /// needed only if the application has inserted a filter before the lock's, because that filter could replace the
+    /// reply.
+    /// </summary>
     public static void Apply(EndpointBuilder endpoint)
     {
         if (endpoint.FilterFactories.SkipWhile(IsLock).Any(IsLock))
@@ -34,7 +43,8 @@ internal sealed class RefusalFilter : IAsyncAlwaysRunResultFilter, IFilterProvid
 
     public Task OnResultExecutionAsync(ResultExecutingContext context, ResultExecutionDelegate next)
     {
-        // An action filter outside the lock, such as the controller's own OnActionExecuted, may have replaced the result.
+        // Prefer the error reply that was saved when the lock was refused. An action filter outside the lock, such as
+        // the controller's own OnActionExecuted, may have replaced context.Result since then.
         var problem = context.HttpContext.Features.Get<RequestLockSet>()?.Refusal ?? context.Result as LockProblem;
         if (problem is null)
             return next();

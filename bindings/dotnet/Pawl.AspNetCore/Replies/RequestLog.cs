@@ -3,7 +3,7 @@ using Microsoft.Extensions.Logging;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The events of the category "Pawl.AspNetCore.LockAttribute".</summary>
+/// <summary>The log messages of the logger category "Pawl.AspNetCore.LockAttribute".</summary>
 internal static partial class RequestLog
 {
     public static ILogger For(IServiceProvider services) => services.GetRequiredService<ILogger<LockAttribute>>();
@@ -20,7 +20,10 @@ internal static partial class RequestLog
     public static partial void FrameworkMemberMissing(this ILogger logger, string member);
 }
 
-/// <summary>Logs failed requests. An outage fails all of them, so at most one per second gets its stack trace.</summary>
+/// <summary>
+/// Logs the requests that failed because of a lock. A store outage fails every request, so at most one entry per second
+/// includes the stack trace.
+/// </summary>
 internal sealed class FailureLog(ILogger logger)
 {
     private const long TraceIntervalMs = 1000;

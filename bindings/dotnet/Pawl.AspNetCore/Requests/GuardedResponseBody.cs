@@ -3,7 +3,10 @@ using Microsoft.AspNetCore.Http.Features;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>Throws a known loss at code that is about to write a reply, so that the reply can still become a 503.</summary>
+/// <summary>
+/// Wraps the response body, and throws <see cref="LockLostException"/> when code is about to write to it after a lock
+/// was lost. If nothing has been sent yet, the response can then still become a 503.
+/// </summary>
 internal sealed class GuardedResponseBody(RequestLockSet locks, IHttpResponseBodyFeature server) : IHttpResponseBodyFeature
 {
     public Stream Stream => Checked().Stream;

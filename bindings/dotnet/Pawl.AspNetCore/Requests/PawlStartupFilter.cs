@@ -14,17 +14,24 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>Puts pawl's middleware around the application's pipeline, and checks the endpoints.</summary>
+/// <summary>
+/// Adds pawl's outermost middleware, which releases each request's locks and sends the reply for an unhandled lock
+/// error. It also validates the locks of all endpoints at start-up.
+/// </summary>
 internal sealed class PawlStartupFilter : IStartupFilter
 {
     private static readonly TimeSpan ResetDelay = TimeSpan.FromSeconds(1);
 
-    /// <summary>AddPawl calls this by name, because its assembly does not reference ASP.NET Core.</summary>
+    /// <summary>
+    /// Registers the services of Pawl.AspNetCore. Do not rename this method: <c>AddPawl</c> finds it by reflection,
+    /// because the Pawl assembly does not reference ASP.NET Core.
+    /// </summary>
     public static void Register(IServiceCollection services)
     {
         if (services.Any(service => !service.IsKeyedService && service.ImplementationInstance is PawlStartupFilter))
             return;
-        // The first filter is the outermost. The lock must also outlast the middleware of other start-up filters.
+        // Insert at the front, which makes pawl's middleware the outermost. Locks are then released only after all
+        // other middleware has returned, including middleware from other start-up filters, which may commit.
         services.Insert(0, ServiceDescriptor.Singleton<IStartupFilter>(new PawlStartupFilter()));
         var handler = new LockExceptionHandler();
         services.AddSingleton<IExceptionHandler>(handler).AddSingleton<IDeveloperPageExceptionFilter>(handler);
@@ -61,12 +68,15 @@ internal sealed class PawlStartupFilter : IStartupFilter
         try
         {
             await pipeline(http);
-            // A known loss has canceled RequestAborted. Exception handlers and serializers take that for a disconnect
-            // and return quietly, so a normal end does not show that the work was committed.
+            // Check for a lost lock even though the pipeline returned normally. A loss cancels RequestAborted, and
+            // exception handlers and serializers treat that as a client disconnect: they return without an exception,
+            // although the work may not have been committed.
             failure = locks.TakeLoss(cause: null) ?? locks.LateFailure;
             if (failure is null && locks.AreHeld && !http.Response.HasStarted)
             {
-                http.Features.Set(body); // a buffer that middleware has left behind would not start the reply
+                // Restore the server's response body. If middleware has left its buffer in place, StartAsync would not
+                // reach the server.
+                http.Features.Set(body);
                 await StartEmptyReplyAsync(http);
             }
         }
@@ -76,13 +86,16 @@ internal sealed class PawlStartupFilter : IStartupFilter
         }
         finally
         {
-            // Completing the response first would save a socket write. But the client's next request could then reach
-            // another instance before the release has reached the store.
+            // Release before the response is completed, although that costs an extra socket write. Otherwise the
+            // client's next request could reach another instance before the release has reached the store, and find the
+            // lock busy.
             await locks.ReleaseAsync();
         }
         if (failure is null)
             return;
-        http.Features.Set(body); // middleware that buffers replies often leaves its stream behind when it fails
+        // Restore the server's response body, so that the error reply reaches the client. Middleware that buffers
+        // responses often leaves its own stream in place after an exception.
+        http.Features.Set(body);
         if (!http.Response.HasStarted && LockProblem.From(failure) is { } problem)
         {
             await problem.ExecuteAsync(http);
@@ -93,32 +106,44 @@ internal sealed class PawlStartupFilter : IStartupFilter
         ExceptionDispatchInfo.Throw(failure);
     }
 
-    /// <summary>At an exception, the server ends a started reply without its last chunk.</summary>
+    /// <summary>
+    /// Logs and flushes a response that had already started when its lock failed. The caller then throws, which makes
+    /// the server end the response without its last chunk, so the client sees that it is incomplete.
+    /// </summary>
     /// <remarks>
-    /// An abort would discard what is still buffered. A client that receives no byte on a reused connection silently
-    /// sends its request again.
+    /// Aborting the connection at once would discard the buffered bytes. A client that receives no byte on a reused
+    /// connection silently sends its request again, which would repeat the work.
     /// </remarks>
     private static async Task PrepareCutOffAsync(HttpContext http, PawlException failure)
     {
         RequestLog.For(http.RequestServices).ReplyCutOff(failure.LockName);
         await http.Response.Body.FlushAsync();
-        // HTTP/1.0, which nginx uses by default, has no chunks. Only a reset shows that the body is incomplete.
+        // HTTP/1.0, which nginx uses for proxying by default, has no chunks. Without a Content-Length, a normal close
+        // looks like the end of the body, so only a connection reset shows the client that it is incomplete.
         if (HttpProtocol.IsHttp10(http.Request.Protocol) && http.Response.ContentLength is null)
         {
-            await Task.Delay(ResetDelay); // a flush does not wait for the socket
+            // FlushAsync returns before the bytes are on the socket. Give them time to leave before the reset.
+            await Task.Delay(ResetDelay);
             http.Abort();
         }
     }
 
-    /// <summary>Runs the callbacks of <c>Response.OnStarting</c>, in which some applications commit.</summary>
-    /// <remarks>For a reply without a body, the server would run them after the release. This sends nothing yet.</remarks>
+    /// <summary>
+    /// Starts the response while the locks are still held, to run the callbacks of <c>Response.OnStarting</c>, in which
+    /// some applications commit.
+    /// </summary>
+    /// <remarks>
+    /// For a response without a body, the server would run those callbacks only after the locks were released. Starting
+    /// the response sends nothing to the client yet.
+    /// </remarks>
     private static Task StartEmptyReplyAsync(HttpContext http)
     {
         var response = http.Response;
         var canHaveBody = response.StatusCode is >= 200 and not (204 or 304) && !HttpMethods.IsHead(http.Request.Method);
-        // After a disconnect, a serializer has written bytes that the server has dropped, but still counts.
+        // Set Content-Length: 0 on an empty response, as the server would have done. Skip that after a disconnect: the
+        // server drops the bytes that a serializer wrote, but still counts them, so the length would not match.
         if (canHaveBody && !http.RequestAborted.IsCancellationRequested && response.BodyWriter is { CanGetUnflushedBytes: true, UnflushedBytes: 0 })
-            response.ContentLength ??= 0; // as the server would have set it
+            response.ContentLength ??= 0;
         return response.StartAsync();
     }
 }

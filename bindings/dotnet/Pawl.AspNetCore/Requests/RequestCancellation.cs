@@ -2,8 +2,14 @@ using Microsoft.AspNetCore.Http.Features;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>Supplies a <c>RequestAborted</c> that a loss cancels, and that can ignore a disconnect.</summary>
-/// <remarks>Every request gets it, because middleware and model binding copy the token before any lock is acquired.</remarks>
+/// <summary>
+/// Replaces <c>HttpContext.RequestAborted</c> with a token that is also canceled when a lock is lost, and that can be
+/// made to ignore a client's disconnect.
+/// </summary>
+/// <remarks>
+/// Every request gets this token, even one without a lock, because middleware and model binding copy the token before
+/// any lock is acquired.
+/// </remarks>
 internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
 {
     private readonly RequestLockSet locks;
@@ -22,13 +28,17 @@ internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
     public CancellationToken RequestAborted
     {
         get => token;
-        // UseRequestTimeouts, for example, restores the token that it found, which a loss has canceled since.
+        // After ReplaceToken, do not accept a canceled token. Middleware such as UseRequestTimeouts restores the token
+        // that it saved earlier, which the loss has canceled, and the error reply could then not be written.
         set => token = hasReplacedToken && value.IsCancellationRequested ? source.Token : value;
     }
 
     public CancellationTokenSource Source => source;
 
-    /// <summary>A file result aborts when its token is canceled. After a loss, pawl ends the reply without a reset.</summary>
+    /// <summary>
+    /// Aborts the connection, unless a lost lock has yet to be reported. A file result calls this when its token is
+    /// canceled. If a loss canceled it, pawl ends the response itself, without resetting the connection.
+    /// </summary>
     public void Abort()
     {
         if (!locks.HasUnreportedLoss)
@@ -38,10 +48,17 @@ internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
     public void ObserveDisconnect() =>
         onDisconnect = server.RequestAborted.UnsafeRegister(static self => ((RequestCancellation)self!).source.Cancel(), this);
 
-    /// <summary>It does not wait for a cancellation that is under way, whose callbacks may be running the request.</summary>
+    /// <summary>Stops a client's disconnect from canceling the token.</summary>
+    /// <remarks>
+    /// It uses <c>Unregister</c>, because <c>Dispose</c> would wait for a cancellation in progress, whose callbacks may
+    /// be running this very request.
+    /// </remarks>
     public void IgnoreDisconnect() => onDisconnect.Unregister();
 
-    /// <summary>Replaces the canceled token. With it, exception handlers could neither roll back nor reply.</summary>
+    /// <summary>
+    /// Replaces the token that a loss has canceled with a new one. With a canceled <c>RequestAborted</c>, exception
+    /// handlers could neither roll back nor write an error reply.
+    /// </summary>
     public void ReplaceToken()
     {
         (source, hasReplacedToken) = (new(), true);

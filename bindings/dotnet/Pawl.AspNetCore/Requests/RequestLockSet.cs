@@ -5,9 +5,12 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace Pawl.AspNetCore;
 
-/// <summary>The locks of one request, and what their loss does to it. It is a feature of the request.</summary>
+/// <summary>
+/// Keeps the locks of one HTTP request, and fails the request if one of them is lost. It is stored in
+/// <c>HttpContext.Features</c>.
+/// </summary>
 /// <remarks>
-/// Three layers work on it. From the outside in:
+/// Three layers of pawl surround the application's code. From the outside in:
 /// <code>
 /// middleware          releases; turns an unhandled failure into the reply       PawlStartupFilter
 ///   the application's middleware, exception filters, result filters and the result
@@ -16,19 +19,25 @@ namespace Pawl.AspNetCore;
 ///         inner filter    throws if a lock is lost                              BeginEndpoint, EndEndpoint
 ///           the endpoint
 /// </code>
-/// A loss cancels RequestAborted at once. The next of these layers, or the next write of the reply, reports it by
-/// throwing. What the application makes of that exception stands, unless the reply had already started.
-/// A loss that is unknown when the pipeline ends does not affect the request, whose work is committed.
+/// When a lock is lost, RequestAborted is canceled at once. The next of pawl's layers that the request passes, or the
+/// next write to the response, then throws LockLostException. If the application handles that exception, its own
+/// response is sent, but a response that had already started is aborted. A loss that is discovered only after the
+/// pipeline has ended does not affect the request, because its work is already committed.
 /// </remarks>
 internal sealed class RequestLockSet : LockSet
 {
-    private readonly HttpContext http; // the server reuses it, so background tasks must check HasEnded under StateLock
+    // The server reuses an HttpContext for later requests. Code that can run in a background task must therefore hold
+    // StateLock and check HasEnded before it uses this field.
+    private readonly HttpContext http;
     private readonly RequestCancellation cancellation;
     private volatile LossWatch[] watches = []; // changed under StateLock
-    private int runningLockFilters; // how many are running
+    private int runningLockFilters;
     private bool inEndpoint, needsNewToken;
 
-    /// <summary>Call it from the outermost middleware, so that all code of the request can re-enter its locks.</summary>
+    /// <summary>
+    /// Creates the set, and makes it the current one. Call it from the outermost middleware, so that all code of the
+    /// request inherits the set and can re-enter its locks.
+    /// </summary>
     public RequestLockSet(HttpContext http) : base(requestLocks: null)
     {
         this.http = http;
@@ -42,10 +51,16 @@ internal sealed class RequestLockSet : LockSet
 
     public bool HasUnreportedLoss => Array.Exists(watches, watch => !watch.IsReported && watch.IsLost);
 
-    /// <summary>A failure after the start of the reply. That reply must not look complete, whoever handles it.</summary>
+    /// <summary>
+    /// A lock error that occurred after the response had started. pawl's middleware then aborts the response, even if
+    /// the application handled the exception, so that the client does not take it for a success.
+    /// </summary>
     public PawlException? LateFailure { get; set; }
 
-    /// <summary>Why the endpoint did not run, until that reply is sent. See <see cref="RefusalFilter"/>.</summary>
+    /// <summary>
+    /// The error reply for an endpoint that did not get its lock, until that reply is sent. <see cref="RefusalFilter"/>
+    /// sends it even if an application filter has replaced the result.
+    /// </summary>
     public LockProblem? Refusal { get; set; }
 
     protected override LockSet Request => this;
@@ -73,14 +88,24 @@ internal sealed class RequestLockSet : LockSet
 
     public override void OnThrowingLoss() => TakeLoss(cause: null);
 
-    /// <summary>Call it before acquiring a lock with a minimum hold time.</summary>
-    /// <remarks>At a double click, a browser drops the first request. The second is rejected, so the first must finish.</remarks>
-    /// <exception cref="OperationCanceledException">It is too late. The repeat must find the lock free.</exception>
+    /// <summary>
+    /// Lets the request continue if its client disconnects. Call it before acquiring a lock with a minimum hold time.
+    /// </summary>
+    /// <remarks>
+    /// On a double click, a browser drops the first request and sends a second. The minimum hold time rejects the
+    /// second, so the first must finish the work.
+    /// </remarks>
+    /// <exception cref="OperationCanceledException">
+    /// The request is already canceled. It must not acquire the lock, so that the client's second request finds it
+    /// free.
+    /// </exception>
     public void IgnoreDisconnect(LockScope scope)
     {
         cancellation.IgnoreDisconnect();
         cancellation.Source.Token.ThrowIfCancellationRequested();
-        if (scope == LockScope.Action && !http.Response.HasStarted) // no maximum hold time would end its stream
+        // With LockScope.Action, the response can be an endless stream that continues after the release, where no
+        // maximum hold time stops it. So observe disconnects again once the response starts.
+        if (scope == LockScope.Action && !http.Response.HasStarted)
         {
             http.Response.OnStarting(() =>
             {
@@ -90,7 +115,10 @@ internal sealed class RequestLockSet : LockSet
         }
     }
 
-    /// <summary>Finds the request's lock with a name, or without a name the only lock of its endpoint.</summary>
+    /// <summary>
+    /// Returns the handle of the request's lock with the given name, or null if there is none. A null name selects the
+    /// endpoint's only [Lock] or WithLock lock.
+    /// </summary>
     /// <exception cref="InvalidOperationException">Several locks match.</exception>
     public ILockHandle? FindHandle(string? name)
     {
@@ -109,14 +137,20 @@ internal sealed class RequestLockSet : LockSet
         };
     }
 
-    /// <summary>Finds the permit that an earlier run of the pipeline acquired. A semaphore cannot be re-entered.</summary>
+    /// <summary>
+    /// Returns the matching semaphore permit that this HTTP request already holds, for example from an earlier run of
+    /// the pipeline, or null. A semaphore is not reentrant, so acquiring again would take a second permit.
+    /// </summary>
     public KeptLock? FindPermit(ILockProvider provider, LockRequest request) =>
         request.Limit is not null && Find(provider, request.NameArray[0]) is { } held
         && held.Request.Limit == request.Limit && held.Request.Names.SequenceEqual(request.Names)
             ? held
             : null;
 
-    /// <summary>Takes over an endpoint's new lock, and runs the application's filters and the endpoint.</summary>
+    /// <summary>
+    /// Takes ownership of the lock that was just acquired for an endpoint, and runs the application's filters and the
+    /// endpoint under it.
+    /// </summary>
     public async Task AddAndRunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
     {
         held.Frame?.LockSet = this;
@@ -125,8 +159,8 @@ internal sealed class RequestLockSet : LockSet
             await RunAsync(held, scope, invoke);
             return;
         }
-        // Outer code may have started a task that runs beside the endpoint. That task must not re-enter while the
-        // endpoint works, so the endpoint takes the first turn.
+        // Middleware may have started a task that runs in parallel with the endpoint. Once the lock is in this set,
+        // that task could re-enter it. So the endpoint takes the only re-entry slot first, and the task has to wait.
         var frame = held.IsReentrant ? held.Frame!.BeginFirstReentry() : null;
         try
         {
@@ -140,7 +174,10 @@ internal sealed class RequestLockSet : LockSet
         }
     }
 
-    /// <summary>Runs the application's filters and the endpoint. With the action scope, it then releases the lock.</summary>
+    /// <summary>
+    /// Runs the application's filters and the endpoint, and throws if a lock was lost in the meantime. With
+    /// <see cref="LockScope.Action"/>, it also releases the lock afterwards.
+    /// </summary>
     public async Task RunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
     {
         var watch = AddWatch(held, scope);
@@ -161,7 +198,8 @@ internal sealed class RequestLockSet : LockSet
         {
             (watch.SurroundsEndpoint, inEndpoint) = (false, false);
             runningLockFilters--;
-            // A loss during a filter's commit is thrown too, because middleware may not have committed yet.
+            // Check for a loss again after the application's filters. One of them may already have committed, but the
+            // commit may also be in middleware, and the exception can still prevent that one.
             var loss = scope == LockScope.Action ? EndWatch(watch, error) : TakeLoss(error);
             if (scope == LockScope.Action)
                 await held.Handle.DisposeAsync();
@@ -170,12 +208,15 @@ internal sealed class RequestLockSet : LockSet
         }
     }
 
-    /// <exception cref="LockLostException">The endpoint must not run.</exception>
+    /// <summary>Called by the innermost filter just before the endpoint runs.</summary>
+    /// <exception cref="LockLostException">A lock of the request is lost, so the endpoint must not run.</exception>
     public void BeginEndpoint()
     {
         foreach (var watch in watches)
         {
-            if (watch.SurroundsEndpoint) // a filter may be retrying after the loss
+            // A filter may have caught the loss and be retrying the endpoint. Throw the loss again, or the retry would
+            // run without the lock.
+            if (watch.SurroundsEndpoint)
                 watch.IsReported = false;
         }
         if (TakeLoss(cause: null) is { } loss)
@@ -183,8 +224,11 @@ internal sealed class RequestLockSet : LockSet
         inEndpoint = true;
     }
 
+    /// <summary>Called after the endpoint has returned or thrown, to check that its locks were not lost.</summary>
     /// <param name="error">The endpoint's own exception, if any.</param>
-    /// <exception cref="LockLostException">It replaces the endpoint's outcome.</exception>
+    /// <exception cref="LockLostException">
+    /// A lock is lost. This replaces the endpoint's result or exception.
+    /// </exception>
     public void EndEndpoint(Exception? error)
     {
         inEndpoint = false;
@@ -192,7 +236,14 @@ internal sealed class RequestLockSet : LockSet
             throw loss;
     }
 
-    /// <summary>If a loss is unreported, returns the exception that the caller must throw in place of its outcome.</summary>
+    /// <summary>
+    /// Returns the exception for a lost lock that has not been reported to the application yet. The caller must throw
+    /// it in place of its own result or exception.
+    /// </summary>
+    /// <remarks>
+    /// Returns null if there is no such loss, or if <c>cause</c> already is that exception. Outside the endpoint, the
+    /// loss then counts as reported.
+    /// </remarks>
     public LockLostException? TakeLoss(Exception? cause)
     {
         if (!AreHeld)
@@ -202,16 +253,22 @@ internal sealed class RequestLockSet : LockSet
         {
             foreach (var watch in watches)
             {
-                // The canceled token can make a filter's rollback fail, which hides the first exception.
+                // Report a loss only once, unless the current exception is a cancellation. The loss has canceled the
+                // request's token, which can make a filter's rollback throw, and that exception hides the
+                // LockLostException.
                 if ((watch.IsReported && cause is not OperationCanceledException) || !watch.IsLost)
                     continue;
                 loss ??= cause as LockLostException ?? LockProviderExtensions.LossOf(watch.Handle, cause);
-                if (!inEndpoint) // an endpoint that catches the exception must still fail
+                // Inside the endpoint, leave the loss unreported. If the endpoint catches the exception, EndEndpoint
+                // throws it again.
+                if (!inEndpoint)
                     watch.IsReported = needsNewToken = true;
             }
             if (loss is not null)
             {
-                _ = cancellation.Source.CancelAsync(); // the lock's own callback may not have run yet
+                // Cancel RequestAborted here, because the LostToken callback that normally does so may not have run
+                // yet.
+                _ = cancellation.Source.CancelAsync();
                 if (http.Response.HasStarted)
                     LateFailure ??= loss;
             }
@@ -224,7 +281,10 @@ internal sealed class RequestLockSet : LockSet
         return loss == cause ? null : loss;
     }
 
-    /// <summary>Ends the request's locks. From now on, a loss is only logged and counted.</summary>
+    /// <summary>
+    /// Releases the request's locks. A loss that is found from now on is logged and counted, but does not fail the
+    /// request.
+    /// </summary>
     public Task ReleaseAsync()
     {
         lock (StateLock)
@@ -256,7 +316,10 @@ internal sealed class RequestLockSet : LockSet
         return watch;
     }
 
-    /// <summary>Like <see cref="TakeLoss"/>. A later loss of this lock, as at its release, leaves the reply alone.</summary>
+    /// <summary>
+    /// Stops watching a lock that is about to be released, and returns any unreported loss as <see cref="TakeLoss"/>
+    /// does. If this lock is found to be lost later, for example by its release, the response is not affected.
+    /// </summary>
     private LockLostException? EndWatch(LossWatch watch, Exception? cause)
     {
         watch.Link.Unregister();
@@ -276,7 +339,10 @@ internal sealed class RequestLockSet : LockSet
         source?.Cancel();
     }
 
-    /// <summary>Middleware may have replaced RequestAborted by a token that a loss would not cancel.</summary>
+    /// <summary>
+    /// Returns a <c>RequestAborted</c> token that the loss of this lock cancels. If middleware has replaced pawl's
+    /// token with its own, installs a new token that is linked to both that token and the lock.
+    /// </summary>
     private CancellationToken LinkRequestAborted(LossWatch watch)
     {
         if (http.RequestAborted == cancellation.Source.Token)
@@ -284,10 +350,15 @@ internal sealed class RequestLockSet : LockSet
         var linked = CancellationTokenSource.CreateLinkedTokenSource(http.RequestAborted);
         watch.Link = watch.Handle.LostToken.Register(linked.Cancel);
         http.Response.RegisterForDispose(linked);
-        http.Response.RegisterForDispose(watch.Link); // disposed first
+        // Disposal runs in reverse order, so the callback is removed before the source that it cancels is disposed.
+        http.Response.RegisterForDispose(watch.Link);
         return http.RequestAborted = linked.Token;
     }
 
+    /// <summary>
+    /// Makes any attempt to accept a WebSocket throw, because the request's lock would be held for as long as the
+    /// socket is open.
+    /// </summary>
     private void RefuseWebSocket(LockRequest request)
     {
         lock (StateLock)
@@ -297,7 +368,9 @@ internal sealed class RequestLockSet : LockSet
         }
     }
 
-    /// <summary>A lock whose loss fails the request.</summary>
+    /// <summary>
+    /// Tracks one lock whose loss fails the request, and whether that loss has been thrown to the application.
+    /// </summary>
     private sealed class LossWatch(KeptLock held, LockScope? endpointScope)
     {
         public KeptLock Lock => held;
@@ -307,7 +380,8 @@ internal sealed class RequestLockSet : LockSet
         public bool IsLost => Handle.LostToken.IsCancellationRequested;
         public bool IsReported { get; set; }
         public bool SurroundsEndpoint { get; set; }
-        public CancellationTokenRegistration Link { get; set; } // see LinkRequestAborted
+        // The callback by which a loss cancels the token that LinkRequestAborted created, if it created one.
+        public CancellationTokenRegistration Link { get; set; }
     }
 
     private sealed class RefusedWebSocket(LockRequest request) : IHttpWebSocketFeature

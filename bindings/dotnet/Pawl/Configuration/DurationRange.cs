@@ -2,7 +2,10 @@ using System.Runtime.CompilerServices;
 
 namespace Pawl;
 
-/// <summary>The valid values of a duration. libpawl checks them too, but does not know the property names.</summary>
+/// <summary>The valid range of a duration option, such as <c>Lease</c>.</summary>
+/// <remarks>
+/// libpawl checks the same ranges, but its error messages cannot name the .NET property that is wrong.
+/// </remarks>
 internal sealed record DurationRange(TimeSpan Min, TimeSpan Max, bool AllowsInfinite = false)
 {
     private static readonly TimeSpan ShortestLease = TimeSpan.FromMilliseconds(Native.LEASE_MIN_MS);
@@ -15,7 +18,10 @@ internal sealed record DurationRange(TimeSpan Min, TimeSpan Max, bool AllowsInfi
         MinHold = new(TimeSpan.Zero, LongestHold),
         Grace = new(TimeSpan.Zero, TimeSpan.FromMinutes(1));
 
-    /// <summary>Returns the value if it is null or valid.</summary>
+    /// <summary>
+    /// Returns the value if it is null or in range, and throws otherwise. If the range allows an infinite duration,
+    /// <c>TimeSpan.MaxValue</c> is returned as <c>Timeout.InfiniteTimeSpan</c>.
+    /// </summary>
     public TimeSpan? Check(TimeSpan? value, [CallerMemberName] string name = "")
     {
         if (AllowsInfinite && (value == Timeout.InfiniteTimeSpan || value == TimeSpan.MaxValue))
@@ -28,7 +34,10 @@ internal sealed record DurationRange(TimeSpan Min, TimeSpan Max, bool AllowsInfi
         return value;
     }
 
-    /// <summary>If only one of the two is set, libpawl adapts the other.</summary>
+    /// <summary>
+    /// Throws if the lease is longer than the maximum hold time. If only one of the two is set, there is nothing to
+    /// check, because libpawl adjusts the default of the other to fit.
+    /// </summary>
     public static void CheckLeaseFits(TimeSpan? lease, TimeSpan? maxHold)
     {
         if (lease > maxHold && maxHold != Timeout.InfiniteTimeSpan)

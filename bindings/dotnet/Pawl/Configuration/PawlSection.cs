@@ -5,7 +5,8 @@ using Microsoft.Extensions.Options;
 namespace Pawl;
 
 /// <summary>
-/// Reads a configuration section. The standard binder would ignore a misspelled key, and read 5 as five days.
+/// Reads <see cref="PawlOptions"/> from a configuration section. The standard configuration binder is not used, because
+/// it would ignore a misspelled key, and read the duration "5" as five days.
 /// </summary>
 internal static class PawlSection
 {
@@ -21,7 +22,10 @@ internal static class PawlSection
         [nameof(PawlOptions.Grace)] = (options, text) => options.Grace = ParseDuration(text),
     };
 
-    /// <exception cref="OptionsValidationException">It lists every invalid setting.</exception>
+    /// <summary>Copies the settings of the section into the options.</summary>
+    /// <exception cref="OptionsValidationException">
+    /// Some settings are invalid. The exception lists all of them.
+    /// </exception>
     public static void Bind(IConfigurationSection section, PawlOptions options, string optionsName)
     {
         var failures = new List<string>();

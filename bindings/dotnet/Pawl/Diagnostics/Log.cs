@@ -2,7 +2,7 @@ using Microsoft.Extensions.Logging;
 
 namespace Pawl;
 
-/// <summary>The events of the category "Pawl".</summary>
+/// <summary>The log messages of the logger category "Pawl".</summary>
 internal static partial class Log
 {
     private const int LibraryEventBase = 100;
@@ -12,7 +12,10 @@ internal static partial class Log
     public const string LongScopeAdvice = "Its scope has not ended, and IScopedLocks holds a lock until then. Create a scope"
         + " for each job, row or event, and call BindToScope on it";
 
-    /// <summary>Logs a line of libpawl. Each kind is an event of its own, also one that a later libpawl adds.</summary>
+    /// <summary>
+    /// Writes one of libpawl's log lines to the logger. The event id is 100 plus the kind of the line, so every kind
+    /// has its own id, even a kind that a later version of libpawl adds.
+    /// </summary>
     public static void Library(this ILogger logger, LogLevel level, LogKind kind, string line) =>
         logger.Log(level, new EventId(LibraryEventBase + (int)kind, kind.ToString()), "{Line}", line);
 

@@ -3,7 +3,10 @@ using System.Diagnostics.Metrics;
 
 namespace Pawl;
 
-/// <summary>The meter and the activity source "Pawl". Lock names are unbounded, so only spans carry them.</summary>
+/// <summary>Records metrics and trace spans, through the meter and the activity source named "Pawl".</summary>
+/// <remarks>
+/// Lock names appear only in spans. As a metric tag, they would create an unlimited number of time series.
+/// </remarks>
 internal sealed class Telemetry(Meter meter)
 {
     private const string Name = "Pawl";
@@ -11,7 +14,8 @@ internal sealed class Telemetry(Meter meter)
     private static readonly ActivitySource Source = new(Name);
     private static readonly Meter SharedMeter = new(Name);
 
-    // OpenTelemetry's default buckets are made for milliseconds. These reach from a local grant to a long job.
+    // Histogram buckets in seconds, from 1 ms (an acquire on a nearby store) to 10 minutes (a long job).
+    // OpenTelemetry's default buckets do not fit, because they assume values in milliseconds.
     private static readonly InstrumentAdvice<double> Seconds = new()
     {
         HistogramBucketBoundaries = [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 180, 600],
@@ -26,7 +30,11 @@ internal sealed class Telemetry(Meter meter)
     private readonly Counter<long> lost =
         meter.CreateCounter<long>("pawl.lock.lost", "{handle}", "Handles that lost their lock.");
 
-    /// <summary>The factory owns its meter. Providers with the same meter share the instruments.</summary>
+    /// <summary>
+    /// Creates the telemetry of one provider, on the factory's meter, or on a process-wide meter if there is no
+    /// factory.
+    /// </summary>
+    /// <remarks>The factory disposes its own meter. Providers that use the same meter share its instruments.</remarks>
     public static Telemetry For(IMeterFactory? factory) => new(factory?.Create(Name) ?? SharedMeter);
 
     public static Phase BeginWait(LockRequest request) => new(request, StartSpan("pawl.acquire", request));
@@ -34,7 +42,11 @@ internal sealed class Telemetry(Meter meter)
     public void EndWait(Phase wait, string outcome, Exception? error = null) =>
         wait.End(waitDuration, outcome, error?.Message);
 
-    /// <summary>Call it from an async method, so that the span does not become the caller's current one.</summary>
+    /// <summary>Counts a lock as held, and starts the span that lasts until its release.</summary>
+    /// <remarks>
+    /// Call this from an async method. Starting a span sets <c>Activity.Current</c>, and only an async method keeps
+    /// that change from leaking into the application's code.
+    /// </remarks>
     public Phase BeginHold(LockRequest request, long fencingToken)
     {
         held.Add(1, ModeTag(request));
@@ -71,7 +83,7 @@ internal sealed class Telemetry(Meter meter)
         _ => "provider_disposed",
     };
 
-    /// <summary>A wait or a hold that has begun.</summary>
+    /// <summary>The start time and span of a running measurement: either a wait for a lock, or a hold of it.</summary>
     public readonly struct Phase(LockRequest request, Activity? span)
     {
         private readonly long start = Stopwatch.GetTimestamp();

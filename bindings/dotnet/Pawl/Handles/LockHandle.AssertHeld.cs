@@ -3,10 +3,11 @@ using System.Text;
 
 namespace Pawl;
 
-// The check of a lock inside the application's own PostgreSQL transaction. libpawl writes the SQL.
+// Implements AssertHeld, which checks a lock inside the application's own PostgreSQL transaction. libpawl generates the
+// SQL, and this file runs it and translates its errors.
 internal sealed partial class LockHandle
 {
-    // Values of SQLSTATE.
+    // The SQLSTATE error codes with which PostgreSQL rejects the check. PW001 is raised by pawl's own SQL.
     private const string NotHeld = "PW001", NoTransaction = "25P01", NoSchema = "3F000";
 
     public Task AssertHeldAsync(DbTransaction transaction, bool blocking, CancellationToken cancellationToken) =>
@@ -30,18 +31,21 @@ internal sealed partial class LockHandle
             command.Transaction = transaction;
             return command;
         }
-        catch (InvalidOperationException error) // Npgsql throws it in one of the two properties
+        catch (InvalidOperationException error)
         {
+            // For a transaction that has ended, Npgsql throws from transaction.Connection or command.Transaction.
             throw CreateUsageException("the transaction has ended", error);
         }
     }
 
-    // Disposes the command. If blocking, this never yields.
+    // Runs the check, and disposes the command. If `blocking` is true, it runs synchronously and returns a completed
+    // task.
     private async Task AssertHeldAsync(DbCommand command, bool blocking, CancellationToken cancellationToken)
     {
         using var _ = command;
         command.CommandText = GetAssertSql();
-        // After the maximum hold time, the grant still exists for a while. The work must fail now, not after its commit.
+        // After the maximum hold time, the lock stays in the database for a grace period, so the SQL check would pass.
+        // Throw now. Otherwise the work would commit, and only then be reported as failed.
         if (IsLost)
             throw CreateLostException(null);
         try

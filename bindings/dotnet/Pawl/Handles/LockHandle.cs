@@ -5,22 +5,27 @@ using System.Transactions;
 
 namespace Pawl;
 
-/// <summary>One libpawl lock, from the request to the release.</summary>
+/// <summary>
+/// Wraps one native lock of libpawl, from the start of its acquire to its release, and tracks its loss.
+/// </summary>
 internal sealed partial class LockHandle(LockProvider provider, LockRequest request) : ILockHandle
 {
-    // Pending and held locks, by the id that events carry. This also keeps the garbage collector from releasing a lock
-    // whose work is still running.
+    // All handles that are waiting for a lock or hold one, by the id that libpawl passes to OnEvent. The reference also
+    // keeps the garbage collector from finalizing a handle, which would release its lock under running work.
     private static readonly ConcurrentDictionary<nint, LockHandle> Active = new();
     private static long lastId;
 
     private readonly nint id = (nint)Interlocked.Increment(ref lastId);
     private readonly LockPointer pointer = new();
     private ulong cancelId;
-    private double maxHoldSeconds; // for messages, which can be written after the release
+
+    // Copied at the grant, because error messages can need it after the native lock has been freed.
+    private double maxHoldSeconds;
+
     private Telemetry.Phase holdPhase;
     private readonly TransactionInformation? transaction = FindAmbientTransaction();
 
-    // Guarded by a lock on pointer.
+    // The following fields are guarded by lock (pointer).
     private CancellationTokenSource? lostSource;
     private LockLossReason? loss;
     private LockOwner? owner;
@@ -29,14 +34,22 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     public LockProvider Provider => provider;
     public LockRequest Request => request;
 
-    /// <summary>The trace in which the acquire began, if any.</summary>
+    /// <summary>
+    /// The id of the trace in which the acquire began, if any. It is the default label of a new owner.
+    /// </summary>
     private string? TraceId { get; } =
         Activity.Current is { IdFormat: ActivityIdFormat.W3C } activity ? activity.TraceId.ToHexString() : null;
 
-    /// <summary>Null if nested calls do not re-enter this lock through the call chain.</summary>
+    /// <summary>
+    /// The frame through which nested calls re-enter this lock. Null if they cannot re-enter it, which applies to
+    /// semaphores and to <c>Reentrant = false</c>.
+    /// </summary>
     public ReentryFrame? Frame { get; private set; }
 
-    /// <summary>True once the work that acquired the lock has returned, and only its scope keeps it.</summary>
+    /// <summary>
+    /// True once the work passed to <c>RunAndHold</c> has returned, so that the lock is only held until its scope ends.
+    /// It selects the advice in messages about the maximum hold time.
+    /// </summary>
     public bool OutlivesWork { get; set; }
 
     /// <summary>True once the store has replied that it has released the lock.</summary>
@@ -82,19 +95,29 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         }
     }
 
-    /// <summary>The locks that a provider's callers hold.</summary>
+    /// <summary>Returns the handles that the provider has granted, and that are not yet disposed.</summary>
     public static IEnumerable<LockHandle> HeldThrough(LockProvider provider) =>
         Active.Select(entry => entry.Value)
             .Where(handle => handle.Provider == provider && handle.granted && !handle.disposed);
 
-    /// <summary>libpawl's warning before the maximum hold time identifies its lock only by the quoted name, which has the prefix.</summary>
+    /// <summary>
+    /// Returns the advice to append to libpawl's warning that a lock is near its maximum hold time. The advice depends
+    /// on whether slow work or a long-lived scope is holding the lock.
+    /// </summary>
+    /// <remarks>
+    /// The log line identifies the lock only by its quoted name, which starts with the client's prefix. So the handle
+    /// is found by searching the line for its name followed by the closing quote.
+    /// </remarks>
     public static string GetMaxHoldAdvice(NativeClient client, string line) =>
         Active.Select(entry => entry.Value).Any(handle => handle.OutlivesWork && handle.Provider.Client == client
             && handle.Request.NameArray.Any(name => line.Contains(name + '"')))
             ? Log.LongScopeAdvice
             : Log.SlowWorkAdvice;
 
-    /// <summary>Finds the lock behind a public handle. A decorator's wrapper leads to it through its owner. Null for a mock.</summary>
+    /// <summary>
+    /// Returns pawl's own handle behind an <see cref="ILockHandle"/>, or null for a mock. If a decorator has wrapped
+    /// the handle, it is found through the wrapper's <c>Owner</c> object, which refers back to the handle.
+    /// </summary>
     public static LockHandle? Of(ILockHandle? handle)
     {
         try
@@ -170,7 +193,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             options, &NativeCall.OnObject, arg, out cancelId);
     }
 
-    /// <summary>Ends the wait, unless its result is already on the way.</summary>
+    /// <summary>Cancels the pending acquire. It has no effect if libpawl has already decided the result.</summary>
     public void Cancel()
     {
         try
@@ -179,13 +202,16 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         }
         catch (ObjectDisposedException)
         {
-            // Closing the client has ended the wait.
+            // The client is closed, which has already ended the wait. There is nothing left to cancel.
         }
     }
 
-    /// <summary>Takes the result of <see cref="Start"/>. Returns false if the lock was busy.</summary>
-    /// <param name="result">The result.</param>
-    /// <param name="reentered">The handle that this one should have re-entered, if any.</param>
+    /// <summary>
+    /// Completes the acquire that <see cref="Start"/> began. Returns true if the lock is held, and false if it was
+    /// busy. Any other outcome throws.
+    /// </summary>
+    /// <param name="result">The result of the task that <see cref="Start"/> returned.</param>
+    /// <param name="reentered">The caller's outer handle on the same lock, if this acquire is a re-entry.</param>
     /// <param name="cancellationToken">The token that could cancel the wait.</param>
     public bool Accept(Result result, LockHandle? reentered, CancellationToken cancellationToken)
     {
@@ -196,11 +222,14 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             maxHoldSeconds = Native.pawl_lock_max_hold_ms(pointer) / 1000.0;
             if (request.NameArray.Length > 1)
                 Name = Native.Text(Native.pawl_lock_name(pointer));
+            // A re-entry keeps the fencing token. A different token means that the outer handle had lost the lock, and
+            // that the store has granted it anew.
             if (reentered?.FindFencingToken(Name) is { } outerToken and not 0 && outerToken != FencingToken)
-                reentered.NotifyLoss(LockLossReason.Taken); // the store has made a new grant
+                reentered.NotifyLoss(LockLossReason.Taken);
             lock (pointer)
                 granted = true;
-            // Once the provider is being disposed, it may have missed this handle.
+            // Do not return a lock from a provider that is being disposed: its Dispose may have notified the holders
+            // before this handle became one. Also fail a re-entry whose outer handle has lost the lock.
             if (!provider.IsDisposed && reentered is not { IsLost: true })
                 return true;
         }
@@ -215,7 +244,10 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         };
     }
 
-    /// <summary>Prepares an accepted handle for its caller.</summary>
+    /// <summary>
+    /// After a successful acquire, makes the lock available for re-entry if requested, and starts to measure the hold
+    /// time.
+    /// </summary>
     public void BeginHold(bool reentrant, ReentryFrame? parent)
     {
         Frame = reentrant ? new(this, parent) : null;
@@ -228,8 +260,9 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         {
             return Transaction.Current?.TransactionInformation;
         }
-        catch (InvalidOperationException) // the scope is complete or disposed, so no more work can join it
+        catch (InvalidOperationException)
         {
+            // The TransactionScope is already completed or disposed, so the work under this lock cannot be part of it.
             return null;
         }
     }
@@ -243,14 +276,18 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             return;
         handle.Provider.Client.Post(() =>
         {
-            // Garbage collection must not release what is left: a grace period, or the other names of a multi-key lock.
+            // Let the garbage collector have the handle only if it holds nothing any more. During the grace period
+            // after the maximum hold time, or after a multi-key lock has lost one name, the finalizer would release a
+            // lock under running work.
             if (kind == Native.EVENT_LOST && handle.Request.NameArray.Length == 1)
                 Active.TryRemove(id, out _);
             handle.NotifyLoss(reason);
         });
     }
 
-    /// <summary>Tells the holder to stop, unless it has disposed the handle.</summary>
+    /// <summary>
+    /// Marks the lock as lost and cancels <see cref="LostToken"/>, unless the handle is already disposed.
+    /// </summary>
     public void NotifyLoss(LockLossReason reason)
     {
         lock (pointer)
@@ -260,14 +297,22 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         }
     }
 
-    /// <summary>Tells the holder that the provider is closing, and lets the handle be collected.</summary>
+    /// <summary>
+    /// Reports a loss to the holder because the provider is being disposed, and lets the garbage collector free the
+    /// handle.
+    /// </summary>
     public void Abandon()
     {
         NotifyLoss(LockLossReason.ProviderDisposed);
         Active.TryRemove(id, out _);
     }
 
-    /// <summary>After a process pause, a caller can see a loss here before its event arrives.</summary>
+    /// <summary>
+    /// Reads the lock's state from libpawl, and records a loss if there is one. Does not contact the store.
+    /// </summary>
+    /// <remarks>
+    /// After a pause of the process, this detects an expired lease before libpawl's loss event has arrived.
+    /// </remarks>
     private (int Code, LockLossReason? Loss) Check()
     {
         lock (pointer)
@@ -357,7 +402,9 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
                 provider.ReportOutlivingReentry(request);
             Frame?.End();
         }
-        if (transaction is { Status: TransactionStatus.Active } && HoldCount == 1) // a re-entry frees nothing
+        // Warn if the lock becomes free before the surrounding transaction commits. With a hold count above 1, this
+        // release only ends a re-entry, and the owner keeps the lock.
+        if (transaction is { Status: TransactionStatus.Active } && HoldCount == 1)
             provider.ReportReleaseBeforeCommit(request);
         var call = NativeCall.Start(provider.Client.Pointer, pointer, StartRelease);
         var result = blocking ? call.Result : await call.ConfigureAwait(false);

@@ -2,10 +2,14 @@ using System.Collections.Concurrent;
 
 namespace Pawl;
 
-/// <summary>Runs the cancellations of lost locks, which call application code, on threads of its own.</summary>
+/// <summary>
+/// Cancels the <c>LostToken</c> of lost locks on dedicated threads. A cancellation runs the application's callbacks,
+/// which can block.
+/// </summary>
 /// <remarks>
-/// The thread pool may be starved, one shared thread may be blocked by a callback, and a thread per lock is too slow
-/// when an outage ends thousands. So threads are added, twice as many each time, for as long as there is a backlog.
+/// A holder must learn of a loss at once. The thread pool may be starved, a single shared thread may be blocked by one
+/// callback, and a thread per lock is too slow when an outage ends thousands of locks. So while cancellations are
+/// pending, a supervisor starts more threads every 4 ms: 1, 2, 4, and up to 64 at a time.
 /// </remarks>
 internal static class LossNotifier
 {

@@ -1,6 +1,9 @@
 namespace Pawl;
 
-/// <summary>Shows a multi-key lock with the fencing token of one chosen name, instead of that of its first name.</summary>
+/// <summary>
+/// A view of a multi-key lock whose <c>Name</c> and <c>FencingToken</c> are those of one chosen name, instead of the
+/// first name. All other members forward to the whole lock.
+/// </summary>
 internal sealed class NamedHandle(ILockHandle whole, string name) : ILockHandle
 {
     public ILockHandle Whole => whole;

@@ -1,21 +1,40 @@
 namespace Pawl;
 
-/// <summary>The right to work under a granted lock. Each re-entry is a turn inside the turn of its holder.</summary>
+/// <summary>
+/// One level of nesting in a held lock. The first acquire creates the root frame, and each re-entry creates a child of
+/// the frame that it re-enters. The frames decide which code may re-enter the lock.
+/// </summary>
 /// <remarks>
-/// Each async flow has a chain of its turns, innermost first. A child task inherits the chain and looks exactly like
-/// a nested call. To keep parallel children out of each other's way, a turn admits one re-entry at a time.
+/// <para>
+/// An async flow is a method and everything that it calls or starts, as seen by an <c>AsyncLocal</c>. Each flow has a
+/// chain of its frames, innermost first. An acquire that finds its lock name in the chain re-enters the lock.
+/// </para>
+/// <para>
+/// A child task inherits the chain, so it looks exactly like a nested call. If all children could re-enter at once,
+/// they would run in parallel under one exclusive lock. Therefore a frame admits one re-entry at a time.
+/// </para>
 /// </remarks>
 internal sealed class ReentryFrame
 {
-    /// <summary>For a try that must re-enter. A timeout of zero never does.</summary>
+    /// <summary>
+    /// The timeout for an acquire that should not wait, but must still re-enter the caller's own lock. Zero cannot be
+    /// used, because an acquire with a timeout of zero never re-enters.
+    /// </summary>
     public static readonly TimeSpan ShortestReentrantTimeout = TimeSpan.FromMilliseconds(1);
 
     private static readonly AsyncLocal<Link?> Innermost = new();
 
-    private readonly ReentryFrame root; // the first turn of this owner
+    // The frame of the outermost acquire. All frames with the same root have the same lock owner.
+    private readonly ReentryFrame root;
+
     private readonly bool shared;
-    private readonly ReentryFrame? parent; // the turn that this one re-entered
-    private volatile LockHandle? handle; // null once it has ended
+
+    // The frame that this frame re-entered. Null in the root frame.
+    private readonly ReentryFrame? parent;
+
+    // Null once the frame has ended.
+    private volatile LockHandle? handle;
+
     private SemaphoreSlim? semaphore;
     private volatile LockSet? lockSet;
 
@@ -26,54 +45,86 @@ internal sealed class ReentryFrame
         shared = handle.Request.Shared;
     }
 
-    /// <summary>The handle to re-enter, or null if the turn has ended.</summary>
+    /// <summary>The handle whose lock a nested acquire re-enters, or null if the frame has ended.</summary>
     public LockHandle? Handle => handle;
 
-    /// <summary>True if the owner is only a reader. Its re-entries are readers too, and can run in parallel.</summary>
+    /// <summary>
+    /// True if the outermost acquire took the lock as a reader. All its re-entries are then readers too, so they may
+    /// run in parallel.
+    /// </summary>
     public bool IsReadOnly => root.shared;
 
-    /// <summary>The unit that may have uncommitted work under this turn. Null if the application releases the lock itself.</summary>
+    /// <summary>
+    /// The lock set of the request or scope that holds this lock, and that may have uncommitted work under it. A child
+    /// frame inherits it. Null if the application releases the lock itself.
+    /// </summary>
     public LockSet? LockSet
     {
         get => lockSet ?? parent?.LockSet;
         set => lockSet = value;
     }
 
-    /// <summary>False in another unit of work, which would read the data from before this one's commit.</summary>
+    /// <summary>
+    /// False if the lock belongs to another request or scope than the caller's. That scope may not have committed yet,
+    /// so a caller that re-entered would read old data. A reader's lock protects no writes, so any scope may re-enter
+    /// it.
+    /// </summary>
     public bool CallerMayReenter => IsReadOnly || LockSet is not { } holdingSet || holdingSet == LockSet.Current;
 
-    /// <summary>Taken for the lifetime of each re-entry.</summary>
+    /// <summary>
+    /// Each re-entry of this frame holds this semaphore until it ends, so that parallel child tasks re-enter one at a
+    /// time. For a reader's lock, the semaphore has no limit.
+    /// </summary>
     public SemaphoreSlim ReentrySemaphore => Volatile.Read(ref semaphore)
         ?? Interlocked.CompareExchange(ref semaphore, new(IsReadOnly ? int.MaxValue : 1), null) ?? semaphore;
 
-    /// <summary>True while a re-entry into an exclusive turn is running. The lock of the caller's request is not one.</summary>
+    /// <summary>
+    /// True while a re-entry into this exclusive frame is still running. It is used to warn about a task that outlives
+    /// the holder.
+    /// </summary>
+    /// <remarks>
+    /// A re-entry that the caller's own request or scope keeps until its end is not such a task, and does not count.
+    /// </remarks>
     public bool HasReentry => Volatile.Read(ref semaphore) is { CurrentCount: 0 }
         && !LockSet.CurrentFrames.Any(frame => frame.handle is not null && frame.IsInside(this));
 
-    /// <summary>The turns of the caller's flow that have not ended, innermost first.</summary>
+    /// <summary>Returns the frames of the caller's async flow that have not ended, innermost first.</summary>
     public static IEnumerable<ReentryFrame> OfFlow()
     {
         for (var link = SkipEnded(Innermost.Value); link is not null; link = link.Outer = SkipEnded(link.Outer))
             yield return link.Frame;
     }
 
-    /// <summary>The turns of the caller's flow, scope and request, whether or not the caller may re-enter them.</summary>
+    /// <summary>
+    /// Returns the frames of the locks that the caller's async flow, scope or request holds, whether or not the caller
+    /// may re-enter them.
+    /// </summary>
     public static IEnumerable<ReentryFrame> OfCaller() =>
         OfFlow().Concat(LockSet.Current?.LocksWithRequest.Select(held => held.Frame).OfType<ReentryFrame>() ?? []);
 
-    /// <summary>Finds the turn of the caller's flow or scope that a request would re-enter.</summary>
+    /// <summary>
+    /// Returns the frame that an acquire should re-enter, or null if the caller's async flow and scope have no lock
+    /// with one of the requested names that it may re-enter.
+    /// </summary>
     public static ReentryFrame? Find(LockProvider provider, LockRequest request) =>
         OfFlow().Concat(LockSet.CurrentFrames)
             .FirstOrDefault(frame => frame.CanBeReenteredBy(provider, request))?.FindInnermost();
 
-    /// <summary>Finds the turn of the same owner at whose gate the caller must wait for its turn.</summary>
+    /// <summary>
+    /// Returns the caller's most deeply nested frame that has the same root as this one, or null if there is none.
+    /// </summary>
+    /// <remarks>
+    /// A re-entry must wait on the semaphore of that frame. The caller already holds the semaphores of the frames
+    /// around it, and would wait there for itself.
+    /// </remarks>
     public ReentryFrame? FindInnermost()
     {
-        // Inside a multi-key lock, the flow may have passed the gate already, for another of its names.
+        // Match frames by their root, not by lock name. The caller may have re-entered a multi-key lock for another of
+        // its names, and then already holds the semaphore of the outer frame.
         var innermost = OfFlow().FirstOrDefault(IsUsable);
 
-        // A turn of the scope keeps the gate of the turn that it re-entered until the scope ends. A caller that went
-        // to that gate would wait for its own request.
+        // Prefer a deeper frame that the caller's request or scope keeps. Such a frame holds its parent's semaphore
+        // until the scope ends, so a caller that waited on the parent would wait for its own request.
         foreach (var frame in LockSet.CurrentFrames)
         {
             if (IsUsable(frame) && (innermost is null || frame.IsInside(innermost)))
@@ -84,7 +135,10 @@ internal sealed class ReentryFrame
         bool IsUsable(ReentryFrame frame) => frame.root == root && frame.handle is not null && frame.CallerMayReenter;
     }
 
-    /// <summary>Whether this turn alone keeps the store from granting a request. A null owner is a new one.</summary>
+    /// <summary>
+    /// Returns whether this frame's lock, by itself, prevents the store from granting the request to the given owner. A
+    /// null owner stands for a newly created one.
+    /// </summary>
     public bool Excludes(LockProvider provider, LockRequest request, LockOwner? owner)
     {
         var isSameLock = handle?.Provider == provider && HasNameOf(request);
@@ -94,7 +148,8 @@ internal sealed class ReentryFrame
 
     public bool HasNameOf(LockRequest request) => handle is { } held && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);
 
-    /// <exception cref="LockUsageException">The owner is a reader, and the request is a writer's.</exception>
+    /// <summary>Throws if a reader tries to re-enter its lock as a writer.</summary>
+    /// <exception cref="LockUsageException">The lock is held as a reader, and the request is not shared.</exception>
     public void RefuseUpgrade(LockRequest request)
     {
         if (IsReadOnly && !request.Shared)
@@ -106,7 +161,10 @@ internal sealed class ReentryFrame
         }
     }
 
-    /// <summary>Makes the caller's flow a re-entry of a turn that no other task knows yet. The caller must end it.</summary>
+    /// <summary>
+    /// Re-enters this frame from the caller's async flow, and returns the child frame, which the caller must end. Call
+    /// it before any other task can see this frame, so that the semaphore is free and the call does not block.
+    /// </summary>
     public ReentryFrame BeginFirstReentry()
     {
         ReentrySemaphore.Wait();
@@ -115,10 +173,16 @@ internal sealed class ReentryFrame
         return frame;
     }
 
-    /// <summary>Adds the turn to the caller's flow. An async method's caller does not see this.</summary>
+    /// <summary>
+    /// Adds this frame to the caller's async flow, so that nested calls can re-enter the lock. As with any
+    /// <c>AsyncLocal</c>, the change is lost when the enclosing async method returns.
+    /// </summary>
     public void JoinFlow() => Innermost.Value = new(this) { Outer = SkipEnded(Innermost.Value) };
 
-    /// <summary>Stops further re-entries, and lets the parent admit its next one.</summary>
+    /// <summary>
+    /// Ends the frame, so that nothing re-enters it any more. The parent frame admits its next re-entry as soon as no
+    /// child task is running inside this frame.
+    /// </summary>
     public void End()
     {
         handle = null;
@@ -126,7 +190,7 @@ internal sealed class ReentryFrame
             return;
         if (ReentrySemaphore.Wait(0))
             ReleaseSemaphores();
-        else // a child task is still inside
+        else // a child task has re-entered this frame, and is still running
             ReentrySemaphore.WaitAsync().ContinueWith(_ => ReleaseSemaphores(), TaskScheduler.Default);
 
         void ReleaseSemaphores()
@@ -149,7 +213,10 @@ internal sealed class ReentryFrame
         handle is { Request.Reentrant: true } held && held.Provider == provider
         && HasNameOf(request) && CallerMayReenter;
 
-    /// <summary>A turn's place in one chain. An async decorator of the provider and its caller have separate chains.</summary>
+    /// <summary>
+    /// A node in an async flow's chain of frames. It is separate from the frame because one frame can be in several
+    /// chains, such as those of an async decorator of the provider and of its caller.
+    /// </summary>
     private sealed class Link(ReentryFrame frame)
     {
         public ReentryFrame Frame => frame;

@@ -5,11 +5,17 @@ using Microsoft.Extensions.Logging;
 
 namespace Pawl;
 
-/// <summary>Competes for a lock until shutdown, and runs the application's hosted service during each term.</summary>
+/// <summary>
+/// Implements <c>AddLeaderService</c>. It competes for a lock until shutdown, and runs the application's hosted service
+/// during each term, which is a period in which this instance holds the lock.
+/// </summary>
 internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks, LockRequest request,
     [DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)] Type serviceType) : BackgroundService
 {
-    /// <summary>Tells the dashboard and pawl doctor that a long hold and waiting standbys are intended.</summary>
+    /// <summary>
+    /// The owner label of a leader's lock. From it, the dashboard and <c>pawl doctor</c> know that a long hold and
+    /// waiting standby instances are normal for this lock.
+    /// </summary>
     public const string Label = "leader";
 
     private static readonly TimeSpan FirstDelay = TimeSpan.FromSeconds(1), LongestDelay = TimeSpan.FromSeconds(30);
@@ -23,9 +29,11 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
 
     protected override async Task ExecuteAsync(CancellationToken stoppingToken)
     {
-        // Before .NET 10, a service that blocks would otherwise delay the start of the host.
+        // Move to the thread pool. Before .NET 10, the host runs ExecuteAsync synchronously up to its first real await,
+        // so a leader service that blocks would delay the start of the host.
         await Task.CompletedTask.ConfigureAwait(ConfigureAwaitOptions.ForceYielding);
-        // The host stops this service only after the web server has drained. Until then, it must not begin another term.
+        // Stop as soon as the shutdown begins. The host cancels stoppingToken only after the web server has finished
+        // its requests, and this instance must not become the leader during that time.
         using var shutdown = CancellationTokenSource.CreateLinkedTokenSource(
             stoppingToken, root.GetService<IHostApplicationLifetime>()?.ApplicationStopping ?? default);
         stoppingToken = shutdown.Token;
@@ -53,6 +61,9 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
         }
     }
 
+    /// <summary>
+    /// Creates and starts the service while the lock is held, and returns only after the service has stopped.
+    /// </summary>
     private async Task LeadAsync(ILockHandle handle, CancellationToken termEnded)
     {
         logger.LeaderStarting(type.Name, request.ToString(), handle.FencingToken);
@@ -67,13 +78,15 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
         var hasStarted = false;
         try
         {
-            await service.StartAsync(stop.Token); // a BackgroundService links its own token to this one
+            // A BackgroundService links its stopping token to this token, so a lost lock cancels its work at once.
+            await service.StartAsync(stop.Token);
             hasStarted = true;
             await WaitForEndOfTermAsync(service, termEnded);
         }
         catch (Exception error) when (error is not OperationCanceledException || !termEnded.IsCancellationRequested)
         {
-            // Log the cause now. Stopping or disposing a broken service can hang, or throw another exception.
+            // Log the service's failure before stopping it. Stopping or disposing a broken service can hang or throw
+            // another exception, which would hide the cause.
             logger.LeaderFailed(error, type.Name, request.ToString());
             overdue.Change(FirstReportDelay, ReportInterval);
         }
@@ -102,7 +115,10 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
             logger.FailedLeaderKeepsLock(type.Name, request.ToString());
     }
 
-    /// <summary>Waits without a timeout, because the lock must not be released under running work.</summary>
+    /// <summary>
+    /// Stops the service, and waits for its running work without a timeout. The lock is released after this call, so
+    /// returning early would let the next leader run at the same time as that work.
+    /// </summary>
     private static async Task StopServiceAsync(IHostedService service, bool hasStarted, CancellationTokenSource stop)
     {
         var runningWork = service is BackgroundService { ExecuteTask: { IsCompleted: false } work } ? work : Task.CompletedTask;
@@ -112,16 +128,20 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
         }
         finally
         {
-            // An override of StopAsync can fail, or return while the work is still running.
+            // The service's own StopAsync can throw, or return while its work is still running. So cancel the work here
+            // too, and wait for it before the lock is released.
             await stop.CancelAsync().ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
             await runningWork;
         }
     }
 
-    /// <summary>A start that has failed halfway may have begun work, which must not continue without the lock.</summary>
+    /// <summary>
+    /// Calls <c>StopAsync</c> on a service whose <c>StartAsync</c> has thrown. The service may already have begun some
+    /// work, which must not continue without the lock.
+    /// </summary>
     /// <remarks>
-    /// But StopAsync may also wait forever for work that never began, so it gets a timeout. Its exception, typically from a
-    /// field that is still null, is only a consequence of the failure that has been logged.
+    /// The call has a timeout, because <c>StopAsync</c> may wait forever for work that never began. Its exception,
+    /// typically from a field that is still null, is ignored: the real failure has already been logged.
     /// </remarks>
     private static async Task StopAfterFailedStartAsync(IHostedService service)
     {

@@ -1,6 +1,9 @@
 namespace Pawl;
 
-/// <summary>What a log line of libpawl is about: <c>enum pawl_log_kind</c>. The names are those of the log events.</summary>
+/// <summary>
+/// The subject of a libpawl log line. It mirrors <c>enum pawl_log_kind</c>. Applications see the member names as the
+/// names of log events.
+/// </summary>
 internal enum LogKind
 {
     Store = 1,

@@ -6,10 +6,14 @@ namespace Pawl;
 
 #pragma warning disable CS0649 // libpawl assigns these fields
 
-/// <summary>Declarations from pawl.h and pawl_admin.h. A test compares the constants and layouts with them.</summary>
+/// <summary>
+/// The P/Invoke declarations for pawl.h and pawl_admin.h. A test compares the constants and struct layouts with those
+/// headers.
+/// </summary>
 internal static unsafe partial class Native
 {
-    private const string Library = "libpawl"; // on Windows, pawl.dll would be this assembly
+    // The name needs its "lib": Windows ignores case, so "pawl" would load this assembly, Pawl.dll.
+    private const string Library = "libpawl";
 
     public const int OK = 0, EXPIRING = 2, ENAME = -4, ECLOSED = -7, ENOTREADY = -22;
     public const int ENOSPACE = -24, EVERSION = -54;
@@ -118,7 +122,7 @@ internal static unsafe partial class Native
         }
         catch (DllNotFoundException error)
         {
-            // The name under which Linux systems install it.
+            // Fall back to a system-wide libpawl, which Linux packages install under its versioned name.
             if (string.IsNullOrEmpty(path) && NativeLibrary.TryLoad("libpawl.so.0", assembly, searchPath, out var other))
                 return other;
             throw new DllNotFoundException(
@@ -130,7 +134,11 @@ internal static unsafe partial class Native
 
     public static string Text(nint utf8) => Marshal.PtrToStringUTF8(utf8) ?? "";
 
-    /// <summary>In libpawl, 0 selects the default, so a duration of zero needs a constant of its own.</summary>
+    /// <summary>
+    /// Converts a duration to the milliseconds of a libpawl option. Null becomes 0, which selects libpawl's default. A
+    /// real duration of zero therefore needs a special value, such as <c>NO_WAIT</c>, which the caller passes as
+    /// <c>zero</c>.
+    /// </summary>
     public static long ToMs(TimeSpan? duration, long zero = 0) =>
         duration is not { } value ? 0
         : value == Timeout.InfiniteTimeSpan ? FOREVER
@@ -222,7 +230,10 @@ internal static unsafe partial class Native
 
 internal sealed class ClientPointer() : SafeHandleZeroOrMinusOneIsInvalid(true)
 {
-    /// <summary>Dispose returns before the close if another thread is in a native call.</summary>
+    /// <summary>
+    /// Set once the native client is really closed. If another thread is inside a native call, <c>Dispose</c> returns
+    /// at once, and the client is closed only when that call ends.
+    /// </summary>
     public ManualResetEventSlim Closed { get; } = new();
 
     protected override bool ReleaseHandle()

@@ -2,13 +2,19 @@ using System.Runtime.InteropServices;
 
 namespace Pawl;
 
-/// <summary>An asynchronous libpawl call. Awaiters continue on the thread pool, never on the dispatch thread.</summary>
+/// <summary>
+/// Represents an asynchronous libpawl call as a task. Awaiters continue on the thread pool, so that application code
+/// cannot block the dispatch thread, which delivers the results of all calls.
+/// </summary>
 internal sealed class NativeCall() : TaskCompletionSource<Result>(TaskCreationOptions.RunContinuationsAsynchronously)
 {
     /// <summary>Starts a call that completes through <see cref="OnDone"/> or <see cref="OnObject"/>.</summary>
     /// <param name="client">The client that dispatches the completion.</param>
     /// <param name="state">Passed to <paramref name="start"/>.</param>
-    /// <param name="start">Receives the argument for the callback, and returns the result of the native function.</param>
+    /// <param name="start">
+    /// Calls the native function and returns its result code. It must pass its second parameter to libpawl as the
+    /// callback's argument.
+    /// </param>
     public static Task<Result> Start<TState>(ClientPointer client, TState state, Func<TState, nint, int> start)
     {
         var call = new NativeCall();
@@ -16,7 +22,8 @@ internal sealed class NativeCall() : TaskCompletionSource<Result>(TaskCreationOp
         var keptOpen = false;
         try
         {
-            client.DangerousAddRef(ref keptOpen); // a call that starts during the close might never complete
+            // Keep the client open while the call starts. A call that starts during the close might never complete.
+            client.DangerousAddRef(ref keptOpen);
             if (start(state, arg) is var code and not Native.OK)
                 Complete(arg, Result.Of(code));
         }

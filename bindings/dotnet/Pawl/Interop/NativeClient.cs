@@ -6,9 +6,15 @@ namespace Pawl;
 
 /// <summary>A libpawl client and its dispatch thread.</summary>
 /// <remarks>
-/// The dispatch thread runs libpawl's completions. It never runs application code, which could block it. libpawl's own
-/// threads only post to it: they block the signals that the runtime needs, and a thread that they started, even one of
-/// the thread pool, would inherit that.
+/// <para>
+/// The dispatch thread runs the completion callbacks of asynchronous libpawl calls. It never runs application code,
+/// which could block it.
+/// </para>
+/// <para>
+/// Callbacks that arrive on libpawl's own threads post their work to the dispatch thread. Those threads block the POSIX
+/// signals that the .NET runtime needs. Any thread that they started, even indirectly through the thread pool, would
+/// inherit the blocked signals.
+/// </para>
 /// </remarks>
 internal sealed class NativeClient
 {
@@ -20,7 +26,10 @@ internal sealed class NativeClient
     private readonly ConcurrentQueue<Action> posted = new();
     private readonly TaskCompletionSource closing = new();
     private readonly object wakeLock = new();
-    private bool canWake; // guarded by wakeLock: the client is open
+
+    // True while the dispatch loop runs, so that the client is open for pawl_client_wake. Guarded by wakeLock.
+    private bool canWake;
+
     private volatile Task lastReport = Task.CompletedTask;
     private GCHandle self;
 
@@ -61,7 +70,10 @@ internal sealed class NativeClient
 
     public ClientPointer Pointer { get; }
 
-    /// <summary>Ends all waits, and leaves the locks that are still held to expire.</summary>
+    /// <summary>
+    /// Closes the client, which fails all pending acquires. Locks that are still held are not released, but expire with
+    /// their lease.
+    /// </summary>
     public void Close()
     {
         closing.TrySetResult();
@@ -77,7 +89,10 @@ internal sealed class NativeClient
         Wake();
     }
 
-    /// <summary>Runs logging or metrics code in order on the thread pool, because a listener can block or throw.</summary>
+    /// <summary>
+    /// Runs logging or metrics code on the thread pool, in the order of the calls. The application's loggers and metric
+    /// listeners can block or throw, so they must not run on the dispatch thread.
+    /// </summary>
     public void Report(Action report) =>
         Post(() => lastReport = lastReport.ContinueWith(_ => report(), TaskScheduler.Default));
 
@@ -118,7 +133,8 @@ internal sealed class NativeClient
         var (client, line) = (From(arg), Native.Text(text));
         var level = nativeLevel switch
         {
-            // The binding logs these events itself, in its own terms and with the lock's name as a field.
+            // LockHandle logs these events itself, with the lock name as a structured field. Lower libpawl's line to
+            // Debug, so that the event does not appear twice.
             _ when kind is LogKind.LockLost or LogKind.MaxHoldLost or LogKind.LeftToExpire => LogLevel.Debug,
             Native.LOG_ERROR => LogLevel.Error,
             Native.LOG_WARN => LogLevel.Warning,
@@ -127,7 +143,8 @@ internal sealed class NativeClient
         };
         if (kind == LogKind.MaxHoldNear)
             line += $". {LockHandle.GetMaxHoldAdvice(client, line)}";
-        // While the logger blocks, further lines stay in libpawl's queue, which is bounded.
+        // Wait until the previous log entry is written. If the logger blocks, new lines then stay in libpawl's bounded
+        // queue, instead of piling up here without a limit.
         Task.WaitAny(client.lastReport, client.closing.Task);
         client.Report(() => client.logger.Library(level, kind, line));
     }

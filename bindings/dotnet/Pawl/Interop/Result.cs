@@ -1,13 +1,20 @@
 namespace Pawl;
 
-/// <summary>The result of a libpawl call, with its explanation and the object that it produced.</summary>
+/// <summary>
+/// The result code of a libpawl call, its error detail, and the native object that it returned, if any.
+/// </summary>
 internal readonly record struct Result(int Code, string Detail = "", nint Pointer = 0)
 {
-    /// <summary>Call this right after the native call: the detail belongs to the thread and its last call.</summary>
+    /// <summary>
+    /// Captures a result code together with libpawl's error detail. Call this right after the native call and on the
+    /// same thread, because the detail is thread-local, and the next call can overwrite it.
+    /// </summary>
     public static Result Of(int code, nint pointer = 0) =>
         new(code, code < 0 ? Native.Text(Native.pawl_error_detail()) : "", pointer);
 
-    /// <summary>Why the work must stop, or null if the result does not say so.</summary>
+    /// <summary>
+    /// Returns the reason for the loss of a lock that a result code reports, or null if the code is not a loss.
+    /// </summary>
     public static LockLossReason? LossReason(int code) => code switch
     {
         Native.ELOST_TAKEN => LockLossReason.Taken,
@@ -29,7 +36,8 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
         var message = Native.Text(Native.pawl_strerror(Code));
         if (Detail != "" && Detail != message)
             message += $": {Detail}";
-        if (lockName is not null && Code != Native.ENAME) // an invalid name may be huge
+        // Leave an invalid lock name out of the message, because the name may be huge.
+        if (lockName is not null && Code != Native.ENAME)
             message = $"Lock '{lockName}': {message}";
         return (Code, Native.pawl_result_class(Code)) switch
         {

@@ -1,19 +1,28 @@
 namespace Pawl;
 
-/// <summary>Replaces the pool threads that are blocked in <c>RunAndHold</c>, by raising the pool's minimum.</summary>
+/// <summary>
+/// Raises the thread pool's minimum size by one for each pool thread that is blocked in <c>RunAndHold</c>.
+/// </summary>
 /// <remarks>
 /// The holder of a scoped lock needs a pool thread after its work, to commit and release. If waiters block all threads,
-/// the pool adds only a few per second, and gives those to further waiters.
+/// the pool adds only a few per second, and further waiters take those. The holder could then not release the lock that
+/// they all wait for.
 /// </remarks>
 internal static class ExtraThreads
 {
-    /// <summary>A process aborts if it cannot create a pool thread, and a container may allow only a few hundred.</summary>
+    /// <summary>
+    /// The most threads to add. A container may allow only a few hundred threads, and .NET aborts the process if it
+    /// cannot create a pool thread.
+    /// </summary>
     public const int Limit = 100;
 
     private static readonly object StateLock = new();
     private static int count, applicationMinimum, currentMinimum;
 
-    /// <summary>Returns false at the limit. Otherwise, call <see cref="Remove"/> after the wait.</summary>
+    /// <summary>
+    /// Raises the pool's minimum by one thread, or returns false if <see cref="Limit"/> is reached. After a success,
+    /// call <see cref="Remove"/> when the wait has ended.
+    /// </summary>
     public static bool TryAdd() => TryChange(+1);
 
     public static void Remove() => TryChange(-1);
@@ -26,9 +35,11 @@ internal static class ExtraThreads
                 return false;
             count += change;
             ThreadPool.GetMinThreads(out var minimum, out var completionPorts);
-            if (minimum != currentMinimum) // the application has set it
+            // A minimum that this class did not set comes from the application. Add the extra threads on top of it.
+            if (minimum != currentMinimum)
                 applicationMinimum = currentMinimum = minimum;
-            if (ThreadPool.SetMinThreads(applicationMinimum + count, completionPorts)) // refused if the runtime's configuration fixes it
+            // SetMinThreads fails if the runtime configuration has fixed the minimum.
+            if (ThreadPool.SetMinThreads(applicationMinimum + count, completionPorts))
                 currentMinimum = applicationMinimum + count;
             return true;
         }

@@ -1,6 +1,10 @@
 namespace Pawl;
 
-/// <summary>A lock of a <see cref="LockSet"/>. The unit and each running work have a reference to it.</summary>
+/// <summary>A lock that a <see cref="LockSet"/> keeps until its request or scope ends.</summary>
+/// <remarks>
+/// It is reference-counted. The set has one reference, and so has each running <c>RunAndHold</c> call that uses the
+/// lock. The lock therefore stays held if the scope ends while such work is still running.
+/// </remarks>
 internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILockHandle handle)
 {
     private readonly LockHandle? unwrapped = LockHandle.Of(handle); // null for the handle of a mocked provider
@@ -10,21 +14,33 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
     public LockRequest Request => request;
     public ILockHandle Handle => handle;
 
-    /// <summary>Where the scope's tasks take turns. Null for the handle of a mocked provider.</summary>
+    /// <summary>
+    /// The frame that makes the scope's parallel tasks work under this lock one at a time. Null if the handle is a
+    /// mock.
+    /// </summary>
     public ReentryFrame? Frame { get; } =
         LockHandle.Of(handle) is { } held ? held.Frame ?? new(held, parent: null) : null;
 
-    /// <summary>Whether calls of <see cref="ILockProvider"/> re-enter it. They never re-enter a semaphore.</summary>
+    /// <summary>
+    /// Whether a direct acquire through <see cref="ILockProvider"/> in the same scope re-enters this lock. False for a
+    /// semaphore, and with <c>Reentrant = false</c>.
+    /// </summary>
     public bool IsReentrant => unwrapped?.Frame is not null;
 
     /// <summary>Drops one reference to each lock. The last reference releases the lock.</summary>
-    /// <remarks>All releases start at once, so that none of them needs a thread of a starved pool.</remarks>
+    /// <remarks>
+    /// Unless the call is blocking, all releases start at once. If each were awaited before the next, the next would
+    /// need a thread pool thread to start, and a starved pool would delay it.
+    /// </remarks>
     public static Task ReleaseAllAsync(KeptLock[] locks, bool blocking) =>
         Task.WhenAll(Array.ConvertAll(locks, held => held.ReleaseAsync(blocking).AsTask()));
 
     public ILockHandle HandleFor(string name) => request.NameArray.Length == 1 ? handle : new NamedHandle(handle, name);
 
-    /// <summary>If the lock reaches its maximum hold time from now on, the cause is the scope, and not slow work.</summary>
+    /// <summary>
+    /// Records that the work which acquired the lock has returned. If the lock reaches its maximum hold time after
+    /// this, the error message names the long-lived scope as the cause, instead of slow work.
+    /// </summary>
     public void MarkOutlivesWork()
     {
         if (unwrapped is { IsLost: false })
@@ -33,7 +49,10 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
 
     public void AddReference() => Interlocked.Increment(ref references);
 
-    /// <summary>Waits until no parallel task works under the lock. The caller must end the result.</summary>
+    /// <summary>
+    /// Waits until no parallel task of the scope is working under the lock. Returns a new frame, which the caller must
+    /// end after its work, or null if the handle is a mock.
+    /// </summary>
     public async Task<ReentryFrame?> WaitToReenterAsync(LockWait wait)
     {
         while (Frame is not null)

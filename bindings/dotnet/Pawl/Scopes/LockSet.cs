@@ -1,28 +1,34 @@
 namespace Pawl;
 
-/// <summary>The locks that last until a request or a dependency-injection scope ends. Thread-safe.</summary>
+/// <summary>The locks that are held until one HTTP request or dependency-injection scope ends. Thread-safe.</summary>
 /// <remarks>
-/// All code of a unit re-enters its locks, one task at a time. Any other unit waits until this one has ended, because it
-/// would otherwise read the data from before this unit's commit.
+/// All code of that request or scope can re-enter these locks, one task at a time. Any other scope must wait until this
+/// set has ended. Otherwise it would read data whose changes this scope has not committed yet.
 /// </remarks>
-/// <param name="requestLocks">The request in which this scope was created, if any.</param>
+/// <param name="requestLocks">The lock set of the HTTP request in which this scope was created, if any.</param>
 internal class LockSet(LockSet? requestLocks)
 {
     private static readonly AsyncLocal<LockSet?> Ambient = new();
 
-    // Changed only under a lock on StateLock.
+    // The following fields are changed only while StateLock is held.
     private volatile KeptLock[] locks = []; // newest first
     private volatile bool ended;
     private List<(string[] Names, Task Done)>? acquiring;
     private CancellationTokenSource? lostSource;
 
-    /// <summary>The unit whose work the caller's flow is running.</summary>
+    /// <summary>The lock set of the request or scope in which the calling code runs, if any.</summary>
     public static LockSet? Current => Ambient.Value;
 
-    /// <summary>The reentrant turns of the caller's scope, newest first. Some may have ended.</summary>
+    /// <summary>
+    /// The frames of the reentrant locks that the caller's scope and its HTTP request hold, each newest first. Some of
+    /// the frames may have ended.
+    /// </summary>
     public static ReentryFrame[] CurrentFrames => Current?.Frames ?? [];
 
-    /// <summary>The scope of the request that started the caller's flow. It may have ended.</summary>
+    /// <summary>
+    /// The lock set of the HTTP request that started the calling code. For a background task, that request may have
+    /// ended.
+    /// </summary>
     public static LockSet? CurrentRequest => Current?.Request;
 
     public bool HasEnded => ended;
@@ -48,7 +54,7 @@ internal class LockSet(LockSet? requestLocks)
 
     protected virtual LockSet? Request => requestLocks;
 
-    /// <summary>The locks of this unit, and of the request in which it was created.</summary>
+    /// <summary>The locks of this set, followed by those of the HTTP request in which its scope was created.</summary>
     public KeptLock[] LocksWithRequest => requestLocks is null ? locks : [.. locks, .. requestLocks.locks];
 
     private ReentryFrame[] Frames => [.. LocksWithRequest.Where(held => held.IsReentrant).Select(held => held.Frame!)];
@@ -56,13 +62,21 @@ internal class LockSet(LockSet? requestLocks)
     public static ObjectDisposedException CreateEndedException() => new(nameof(IScopedLocks),
         "The request or scope of these locks has ended. Work that continues in the background needs its own scope, and BindToScope().");
 
-    /// <summary>Makes this the scope of the caller's flow.</summary>
+    /// <summary>
+    /// Makes this set <see cref="Current"/> for the calling method, and for all code that it calls or starts.
+    /// </summary>
     public void Enter() => Ambient.Value = this;
 
-    /// <summary>Whether these are the services of this request.</summary>
+    /// <summary>
+    /// Returns true if this set belongs to an HTTP request, and the given scope is that request's own
+    /// (<c>HttpContext.RequestServices</c>).
+    /// </summary>
     public virtual bool Owns(ScopeLifetime services) => false;
 
-    /// <summary>Called before the application gets an exception for a loss.</summary>
+    /// <summary>
+    /// Called just before a <see cref="LockLostException"/> is thrown to the application, so that an HTTP request can
+    /// record that the loss has been reported.
+    /// </summary>
     public virtual void OnThrowingLoss() { }
 
     public KeptLock? Find(ILockProvider provider, string name) =>
@@ -78,10 +92,11 @@ internal class LockSet(LockSet? requestLocks)
         }
     }
 
-    /// <summary>Acquires those of the names that the scope does not hold yet.</summary>
+    /// <summary>Acquires the requested names that this set does not hold yet.</summary>
     /// <returns>
-    /// The locks that cover the names, with one reference for the caller. All callers get them oldest first, which
-    /// is also the order in which nested calls acquired them, so that their turns do not deadlock.
+    /// The locks that cover all requested names, each with a reference that the caller must drop. They are sorted
+    /// oldest first, which is also the order in which nested calls acquired them. Parallel tasks thus re-enter the
+    /// locks in the same order, and do not deadlock.
     /// </returns>
     public async Task<KeptLock[]> AcquireAsync(LockWait wait)
     {
@@ -104,7 +119,8 @@ internal class LockSet(LockSet? requestLocks)
                     Array.ForEach(covering, held => held.AddReference());
                     return covering;
                 }
-                // In the store, the second of two parallel tasks would wait for the end of its own scope.
+                // If a parallel task of this scope is already acquiring one of the names, wait for that task and share
+                // its lock. A second acquire in the store would wait for a lock that its own scope holds until it ends.
                 acquiring ??= [];
                 earlier = acquiring.Find(other => other.Names.Intersect(missing).Any()).Done;
                 if (earlier is null)
@@ -135,7 +151,10 @@ internal class LockSet(LockSet? requestLocks)
         return KeptLock.ReleaseAllAsync(held, blocking);
     }
 
-    /// <summary>Takes over the caller's reference. If the scope has ended, that releases the lock.</summary>
+    /// <summary>
+    /// Adds a lock to the set, which takes over the caller's reference to it. If the set has already ended, the lock is
+    /// released instead.
+    /// </summary>
     protected Task AddAsync(KeptLock held, bool blocking = false)
     {
         CancellationTokenSource? source;

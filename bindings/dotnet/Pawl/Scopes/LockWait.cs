@@ -2,26 +2,35 @@ using System.Diagnostics;
 
 namespace Pawl;
 
-/// <summary>One call's wait, whose timeout covers both the store and the other tasks of its scope.</summary>
-/// <remarks>If it is blocking, its methods return completed tasks, so that their callers never yield.</remarks>
+/// <summary>
+/// The waiting of one <c>RunAndHold</c> or <c>RunAndHoldAsync</c> call. One timeout covers both the wait for the store
+/// and the waits for parallel tasks of the same scope.
+/// </summary>
+/// <remarks>
+/// If <c>Blocking</c> is true, the methods wait synchronously and return completed tasks, so the async code that calls
+/// them stays on its thread.
+/// </remarks>
 internal sealed record LockWait(
     ILockProvider Provider, LockRequest Request, TimeSpan Timeout, bool Blocking, CancellationToken CancellationToken)
 {
     private readonly long start = Stopwatch.GetTimestamp();
 
-    /// <summary>It is zero only for a timeout of zero, which has its own rule of re-entry.</summary>
+    /// <summary>
+    /// What is left of the timeout. A positive timeout never drops below 1 ms, because an acquire with a timeout of
+    /// zero would not re-enter the caller's own lock.
+    /// </summary>
     public TimeSpan Remaining => Timeout <= TimeSpan.Zero ? Timeout
         : TimeSpan.FromMilliseconds(Math.Max(1, (Timeout - Stopwatch.GetElapsedTime(start)).TotalMilliseconds));
 
     public Task<ILockHandle> AcquireAsync(LockRequest request) =>
         Blocking ? Task.FromResult(Acquire(request)) : Provider.AcquireAsync(request, Remaining, CancellationToken).AsTask();
 
-    /// <summary>Returns false at the timeout.</summary>
+    /// <summary>Waits to enter the semaphore. Returns false if the timeout ends first.</summary>
     public Task<bool> EnterAsync(SemaphoreSlim semaphore) => Blocking
         ? Task.FromResult(semaphore.Wait(Remaining, CancellationToken))
         : semaphore.WaitAsync(Remaining, CancellationToken);
 
-    /// <summary>Returns false at the timeout.</summary>
+    /// <summary>Waits for the task to complete. Returns false if the timeout ends first.</summary>
     public async Task<bool> UntilAsync(Task signal)
     {
         if (Blocking)
@@ -37,7 +46,8 @@ internal sealed record LockWait(
             return Provider.Acquire(request, Remaining, CancellationToken);
         if (!ExtraThreads.TryAdd())
         {
-            // A crowd on one name must not fail the callers of a free name, so they still get one attempt.
+            // Too many pool threads are already waiting, so this one must not wait. Still try once: many waiters for
+            // one busy lock must not fail the callers of another lock that is free.
             return Provider.TryAcquire(request, ReentryFrame.ShortestReentrantTimeout, CancellationToken) ?? throw new LockBusyException(
                 $"Lock '{request}' is busy, and RunAndHold has reached its limit of {ExtraThreads.Limit} waiting threads."
                 + " Call RunAndHoldAsync, whose waiters need no thread.")

@@ -2,12 +2,18 @@ using Microsoft.Extensions.DependencyInjection;
 
 namespace Pawl;
 
-/// <summary>A scoped service that stands for its dependency-injection scope, and ends with it.</summary>
+/// <summary>
+/// A scoped service that selects the <see cref="LockSet"/> of its dependency-injection scope. When the container
+/// disposes the scope, this service releases the scope's own locks.
+/// </summary>
 internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
 {
     private readonly LockSet? requestLocks;
     private readonly LockSet ownLocks;
-    private volatile LockSet? boundLocks; // request or own, once it is known when this scope's locks may end
+
+    // The set that receives this scope's locks: requestLocks if this is the HTTP request's own scope, or ownLocks after
+    // BindToScope. While it is null, the scope cannot acquire locks.
+    private volatile LockSet? boundLocks;
 
     public ScopeLifetime()
     {
@@ -15,11 +21,19 @@ internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
         ownLocks = new(requestLocks);
     }
 
-    /// <summary>It has no locks until the scope is bound.</summary>
+    /// <summary>
+    /// The set that keeps this scope's locks. It is empty until the scope is bound, either to its HTTP request or by
+    /// <c>BindToScope</c>.
+    /// </summary>
     public LockSet LockSet => TryBindToRequest() ? boundLocks! : ownLocks;
 
-    /// <summary>A request's own services end after its reply, but their locks must end with its pipeline.</summary>
-    /// <returns>Whether the scope is bound now, to the request or to itself.</returns>
+    /// <summary>
+    /// If this is an HTTP request's own scope, makes it use the request's lock set. ASP.NET Core disposes that scope
+    /// only after the response is sent, but its locks must be released earlier, when the middleware pipeline ends.
+    /// </summary>
+    /// <returns>
+    /// Whether the scope may acquire locks, because it is the request's scope or <c>BindToScope</c> was called.
+    /// </returns>
     public bool TryBindToRequest()
     {
         if (boundLocks is null && requestLocks?.Owns(this) == true)
@@ -34,7 +48,10 @@ internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
     public ValueTask DisposeAsync() => new(ownLocks.EndAsync(blocking: false));
 }
 
-/// <summary>A singleton that identifies the container's root, which lasts as long as the application.</summary>
+/// <summary>
+/// A singleton that distinguishes the container's root from a real scope. The root lasts as long as the application, so
+/// it must not hold scoped locks.
+/// </summary>
 internal sealed class ContainerRoot
 {
     private readonly ScopeLifetime? rootScope;
@@ -47,18 +64,24 @@ internal sealed class ContainerRoot
         }
         catch (InvalidOperationException)
         {
-            // The container validates scopes, so it refuses to resolve IScopedLocks from its root too.
+            // This container refuses to resolve scoped services from its root. It will refuse IScopedLocks there too,
+            // so there is no root scope to recognize.
         }
     }
 
-    /// <summary>Returns null if the services belong to no scope that will end.</summary>
+    /// <summary>
+    /// Returns the scope of a service provider, or null if the provider is the root or is outside any scope.
+    /// </summary>
     public ScopeLifetime? FindScope(IServiceProvider services)
     {
-        // Outside a scope, Castle Windsor creates a new instance each time. Other containers return the root's.
+        // Detect a call from outside any scope. Most containers then return the root's instance of a scoped service,
+        // but Castle Windsor creates a new instance on every call.
         var scope = services.GetRequiredService<ScopeLifetime>();
         if (scope == rootScope || scope != services.GetService<ScopeLifetime>())
             return null;
-        scope.TryBindToRequest(); // multi-tenant middleware can replace the request's services before the first acquire
+        // Bind now, not at the first acquire. By then, multi-tenant middleware may have replaced
+        // HttpContext.RequestServices, and this scope would no longer be recognized as the request's.
+        scope.TryBindToRequest();
         return scope;
     }
 }

@@ -1,12 +1,18 @@
 namespace Pawl;
 
-/// <summary>The locks of one provider in one dependency-injection scope.</summary>
-/// <remarks>Only acquiring needs a bound scope. Shared code, such as a check in SaveChanges, also runs where there are no locks.</remarks>
+/// <summary>Implements <see cref="IScopedLocks"/> for one provider in one dependency-injection scope.</summary>
+/// <remarks>
+/// Only the methods that acquire a lock require a request's scope or <c>BindToScope</c>. The others work in any scope,
+/// because shared code, such as a <c>ThrowIfLost</c> in <c>SaveChanges</c>, also runs in scopes that use no locks.
+/// </remarks>
 internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeout, ScopeLifetime? lifetime) : IScopedLocks
 {
     public CancellationToken LostToken => LockSet.LostToken;
 
-    /// <summary>A singleton, such as an interceptor of SaveChanges, has no locks of its own. It checks those of the current request.</summary>
+    /// <summary>
+    /// The locks that this service reads and checks. If it was injected into a singleton, such as an interceptor of
+    /// <c>SaveChanges</c>, it has no scope, and uses the locks of the current HTTP request.
+    /// </summary>
     private LockSet LockSet
     {
         get
@@ -49,7 +55,8 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
         + " its work, never in a shared service. The scope must outlast the commit, and serve only one job or message. Call"
         + " ThrowIfLost() before the commit. If another scope commits, as with ABP's event handlers, use that scope's IScopedLocks.");
 
-    // If blocking, this method never yields.
+    // Implements RunAndHold and RunAndHoldAsync. If `blocking` is true, it runs synchronously and returns a completed
+    // task.
     private async Task RunAsync(
         LockRequest request, Func<CancellationToken, Task> work, TimeSpan? timeout, bool blocking, CancellationToken cancellationToken)
     {
@@ -61,7 +68,7 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
         var lockSet = Lifetime.TryBindToRequest() ? Lifetime.LockSet : throw CreateUnboundException(request);
         lockSet.Enter();
         var heldBefore = Array.ConvertAll(request.NameArray, name => lockSet.Find(provider, name));
-        // No ConfigureAwait(false): the work runs in the caller's synchronization context.
+        // Do not add ConfigureAwait(false): the application's work must run in the caller's synchronization context.
         var locks = await lockSet.AcquireAsync(wait);
         var frames = new Stack<ReentryFrame?>();
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(
