@@ -5,41 +5,35 @@ import functools
 import os
 import shutil
 import subprocess
+import sys
 import unittest
 import uuid
 from pathlib import Path
 
 from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION
 
+sys.path.append(os.path.join(SOURCE, "tools"))
+
+import dotnet_cli
+
 ARTIFACTS = Path(BUILD, "dotnet")
-NUGET_CACHE = ARTIFACTS / ".nuget/packages"
-ENVIRONMENT = {
-    "DOTNET_CLI_TELEMETRY_OPTOUT": "1",
-    "DOTNET_NOLOGO": "1",
-    "NUGET_PACKAGES": str(NUGET_CACHE),
-    "DOTNET_CLI_HOME": str(ARTIFACTS),
-    "DOTNET_GENERATE_ASPNET_CERTIFICATE": "0",
-    "DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE": "1",
-    "DOTNET_EnableDiagnostics": "0",
-    "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1",
-}
+ENVIRONMENT = dotnet_cli.environment(ARTIFACTS)
+NUGET_CACHE = Path(ENVIRONMENT["NUGET_PACKAGES"])
 NUGET_UNREACHABLE = "error NU1301"
 RUN_ID = os.environ.get("PYTEST_XDIST_TESTRUNUID") or uuid.uuid4().hex
 
 
 def unavailable(reason):
     """Return an exception that skips the test, or fails it if PAWL_REQUIRE_DOTNET is set."""
-    return (RuntimeError if os.environ.get("PAWL_REQUIRE_DOTNET") else unittest.SkipTest)(reason)
+    return (RuntimeError if dotnet_cli.is_required() else unittest.SkipTest)(reason)
 
 
 @functools.cache
 def find():
     """Return the path of dotnet, which must have SDK 10."""
-    for search_path in (os.environ.get("DOTNET_ROOT"), None):
-        program = shutil.which("dotnet", path=search_path)
-        if program and any(Path(program).resolve().parent.glob("sdk/10.*")):
-            return program
-    raise unavailable("no .NET 10 SDK in DOTNET_ROOT or PATH; see docs/bindings/dotnet.md")
+    if program := dotnet_cli.find():
+        return program
+    raise unavailable(dotnet_cli.NOT_FOUND)
 
 
 def run(*arguments, env=None, **options):

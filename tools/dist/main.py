@@ -7,7 +7,7 @@ from pathlib import Path
 
 sys.path += [
     str(Path(__file__).resolve().parents[2] / folder)
-    for folder in ["tools", "tests/lib", "bindings/python"]
+    for folder in ["tools", "bindings/python"]
 ]
 
 import cache

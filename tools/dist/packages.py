@@ -1,13 +1,13 @@
 """Packs the self-contained libraries into wheels and NuGet packages, in build-dist/packages."""
 
 import os
+import sys
 import tempfile
-import unittest
 from pathlib import Path
 
 import build_backend
 import cache
-import dotnet_sdk
+import dotnet_cli
 from library import DIST, SOURCE, license_expression, licenses
 
 PACKAGES = DIST / "packages"
@@ -30,10 +30,11 @@ def write_sdist():
 
 def write_nuget(libraries):
     """`libraries` maps each target to the path of its library."""
-    try:
-        dotnet = dotnet_sdk.find()
-    except unittest.SkipTest as reason:
-        cache.say(f"not building the NuGet packages: {reason}")
+    dotnet = dotnet_cli.find()
+    if dotnet is None:
+        if dotnet_cli.is_required():
+            sys.exit(f"dev: {dotnet_cli.NOT_FOUND}")
+        cache.say(f"not building the NuGet packages: {dotnet_cli.NOT_FOUND}")
         return
     files = {}
     for target, library in libraries.items():
@@ -54,5 +55,5 @@ def write_nuget(libraries):
             "--disable-build-servers",
             f"-p:PawlDistFiles={folder}",
             f"-p:PawlDistLicense={license_expression(libraries)}",
-            env={**os.environ, **dotnet_sdk.ENVIRONMENT},
+            env={**os.environ, **dotnet_cli.environment(DIST / "dotnet")},
         )
