@@ -147,20 +147,6 @@ install_groups()
             "run 'dpkg --configure -a' as root; then run ./dev again."
 }
 
-# Debian does not package ruff. Without micromamba, lint uses the one in PATH, or skips it.
-install_ruff()
-{
-    version=$(sed -n 's/^required-version = "==\(.*\)"$/\1/p' "$top/ruff.toml")
-    prefix=${XDG_CACHE_HOME:-$HOME/.cache}/pawl/ruff-$version
-    # The prefix also has a python3, which must not hide Debian's.
-    export PATH="/usr/bin:$prefix/bin:$PATH"
-    [ "$(ruff --version 2>/dev/null)" != "ruff $version" ] || return 0
-    command -v micromamba >/dev/null || return 0
-    say "installing ruff $version in $prefix"
-    logged micromamba create -y -p "$prefix" -c conda-forge "ruff==$version" ||
-        fail "installing ruff failed; see $top/install.log"
-}
-
 # install_conda NAME ARGUMENT...: create a cached environment, and set prefix to its folder.
 install_conda()
 {
@@ -175,6 +161,24 @@ install_conda()
     logged micromamba create -y -p "$prefix" -c conda-forge "$@" ||
         fail "micromamba failed; see $top/install.log"
     touch "$prefix/.complete"
+}
+
+# install_lint_tool NAME VERSION: put that version of the tool in PATH. Without micromamba nothing
+# is installed, and lint skips the check unless PATH already has the right version.
+install_lint_tool()
+{
+    ! "$1" --version 2>/dev/null | grep -Fqw "$2" || return 0
+    command -v micromamba >/dev/null || return 0
+    install_conda "$1-$2" "$1==$2"
+    # The environment may also have a python3, which must not hide Debian's.
+    export PATH="/usr/bin:$prefix/bin:$PATH"
+}
+
+# Debian packages neither ruff nor Prettier.
+install_formatters()
+{
+    install_lint_tool ruff "$(sed -n 's/^required-version = "==\(.*\)"$/\1/p' "$top/ruff.toml")"
+    install_lint_tool prettier "$(sed -n 's/^PRETTIER_VERSION = "\(.*\)"$/\1/p' "$top/tools/lint.py")"
 }
 
 # Puts the site's tools first in PATH, including their own python3.

@@ -32,6 +32,8 @@ BUILD = Path("build")
 ABI_BASELINE = Path("tools/libpawl.abi")
 # Versions of clang-format break lines differently. Debian 12's is the reference.
 CLANG_FORMAT_VERSION = 14
+# ./dev reads this line to install the same version.
+PRETTIER_VERSION = "3.8.1"
 
 
 def files(*patterns):
@@ -125,6 +127,14 @@ def ruff_format(rewrite=False):
 
 def ruff_check():
     return run_ruff("check")
+
+
+def prettier(rewrite=False):
+    if subprocess.getoutput("prettier --version") != PRETTIER_VERSION:
+        raise SkipTest(f"it needs Prettier {PRETTIER_VERSION}, or micromamba to install it")
+    # bench/report.py generates docs/benchmarks.md from a template, which is formatted instead.
+    pages = files("*.md", "*.md.in", ":!docs/benchmarks.md")
+    return run("prettier", "--write" if rewrite else "--check", *pages)
 
 
 def actionlint():
@@ -230,7 +240,7 @@ def by_name(*checks):
     return {check.__name__.replace("_", "-"): check for check in checks}
 
 
-FORMATTERS = by_name(clang_format, dotnet_format, ruff_format)
+FORMATTERS = by_name(clang_format, dotnet_format, ruff_format, prettier)
 CHECKS = (
     by_name(rules, cycles, version, mutant_list, abi)
     | FORMATTERS

@@ -23,16 +23,13 @@ jobs:
       DOTNET_SYSTEM_GLOBALIZATION_INVARIANT: "1"
       PAWL_REQUIRE_DOTNET: "1"
     steps:
-      - run: apt-get update && apt-get install -y ca-certificates curl git
+      - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
       - uses: actions/checkout@v4
       - uses: actions/setup-dotnet@v4
         with:
           dotnet-version: "10.0.x"
-      - name: Install the version of ruff that ruff.toml requires
+      - uses: mamba-org/setup-micromamba@v2 # ./dev lint installs its formatters with it
         if: matrix.image == 'debian:12'
-        run: |
-          apt-get install -y pipx
-          PIPX_BIN_DIR=/usr/local/bin pipx install "ruff$(grep -o '==[0-9.]*' ruff.toml)"
       - run: ./dev lint
         if: matrix.image == 'debian:12'
       - run: ./dev test

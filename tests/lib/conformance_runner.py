@@ -32,7 +32,8 @@ def runs_alone(case):
 def documented_capabilities(store):
     """The PAWL_CAP_* bits that the table in the documentation gives this store."""
     page = Path(SOURCE, "docs/backends/README.md").read_text("utf-8").split("## Capabilities")[1]
-    header, *rows = (line.strip("| ").split(" | ") for line in re.findall(r"^\| .*", page, re.M))
+    lines = re.findall(r"^\| (.*?) +\|$", page, re.M)
+    header, _, *rows = (re.split(r" +\| +", line) for line in lines)
     column = [name.lower() for name in header].index(type(store).__name__.lower())
     bits = dict(
         re.findall(
