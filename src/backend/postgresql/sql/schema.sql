@@ -236,10 +236,11 @@ $$;
 CREATE OR REPLACE FUNCTION pawl.raise_counter(target bigint) RETURNS bigint
 LANGUAGE plpgsql AS $$
 BEGIN
-    -- Without the lock, a slow session could set the counter back. The rollback releases the lock
-    -- at once, and does not undo setval().
+    -- Without this lock, a slow session's setval() could set the counter back. The exception below
+    -- rolls the block back, which releases the lock at once but does not undo setval().
     PERFORM pg_advisory_xact_lock(1885435757, 2);
-    -- Other sessions draw tokens meanwhile, and could pass a target that is near.
+    -- Use setval() only for a distant target. Other sessions keep drawing tokens and could pass a
+    -- near one, and setval() would then set the counter back.
     IF nextval('pawl.counter') < target - 5000 THEN
         PERFORM setval('pawl.counter', target);
     ELSE
@@ -293,11 +294,11 @@ BEGIN
     PERFORM FROM pawl.current_epoch() JOIN pawl.state USING (first_token)
     WHERE history IS NOT NULL OR NOT needs_history;
     IF FOUND THEN
-        RETURN; -- another session was first
+        RETURN; -- a valid epoch exists; another session may just have begun it
     END IF;
 
-    -- The old primary may have issued tokens that this server has not seen. They followed the clock
-    -- with the same lead.
+    -- An old primary may have issued tokens that this server has not seen. They followed the clock
+    -- plus lead_us, so continuing from the current time plus lead_us stays above them.
     SELECT * INTO previous FROM pawl.state ORDER BY first_token DESC LIMIT 1 FOR UPDATE;
     previous.lead_us := coalesce(previous.lead_us, 0);
     new_token := pawl.raise_counter(pawl.unix_us(clock_timestamp()) + previous.lead_us);
@@ -411,7 +412,7 @@ BEGIN
     WHERE name = r.name AND token >= greatest(saved, r.min_token) ORDER BY token LIMIT 1;
     is_empty := NOT FOUND;
 
-    -- A request without an owner only looks, and must create nothing.
+    -- A request without an owner id, such as an inspection, must not save a bound: it only reads.
     IF r.id IS NOT NULL AND (must_save OR clock_timestamp() >= slow_at) THEN
         front := coalesce(front, nextval('pawl.counter'));
         DELETE FROM pawl.bound WHERE ctid = ANY (ARRAY(
@@ -601,14 +602,16 @@ BEGIN
             RETURN pawl.read_queue(r, b, expires_rows => false);
         END IF;
 
-        -- The old primary may have deleted this owner's row and granted the lock to the next in the
-        -- queue, and the promotion may have brought the row back. The owner must not take it up.
+        -- Do not let a client adopt an unknown row of its owner from before a promotion. The old
+        -- primary may have deleted that row and granted the lock to the next waiter, and the
+        -- promotion may have lost the deletion.
         IF own.token <> r.token AND own.version < b.promoted_token THEN
             RETURN 'recovering 0';
         END IF;
-        -- Every notification in the database wakes every listener, so a client listens only once it
-        -- may have to wait. This takes effect before the advisory lock is released. After a
-        -- reconnect only its first waiter lists, and may be at the front while the others wait.
+        -- Start to LISTEN only if the client may have to wait, because every notification in the
+        -- database wakes every listener. LISTEN takes effect before the advisory lock is released,
+        -- so no release is missed. A list by a row at the front also counts: after a reconnect only
+        -- the client's first waiter lists, and others may be waiting behind it.
         IF b.channel IS NOT NULL AND (r.op = 'create' OR own.token > front.token
                                       OR (r.op = 'list' AND own.token IS NOT NULL)) THEN
             EXECUTE format('LISTEN %I', b.channel);
@@ -668,7 +671,8 @@ DECLARE
     previous pawl.entry;
     updated  pawl.entry;
 BEGIN
-    -- A renewal and a sweep have no advisory lock, so the row's lock decides who is first.
+    -- Lock the row. Neither a renewal nor pawl.sweep_v1() takes the advisory lock, so only the row
+    -- lock keeps a sweep from deleting a row that is being renewed.
     SELECT * INTO previous FROM pawl.entry
     WHERE name = r.name AND token = r.token AND version = r.version
       AND expires_at > b.expired_until
@@ -677,14 +681,16 @@ BEGIN
         RETURN 'changed 0';
     END IF;
 
-    -- A waiter's row may have expired on the old primary, which then granted the lock to a row that
-    -- the promotion has lost. If the waiter could extend its row, it would be a second holder.
+    -- During the recovery period, only a holder may extend a row from before the promotion. A
+    -- waiter's row may have expired on the old primary, which then granted the lock to a row that
+    -- the promotion has lost. If that waiter could extend its row, it would become a second holder.
     IF b.recovery_end IS NOT NULL AND r.op <> 'renew' AND previous.version < b.promoted_token THEN
         RETURN 'recovering 0';
     END IF;
 
-    -- A downgrade would admit readers while a transaction relies on the exclusive lock. The row
-    -- then stays exclusive until a later write.
+    -- Postpone a downgrade while a transaction that has passed pawl.assert_held() has the row
+    -- locked. That transaction relies on the exclusive lock, so no reader may get in. The row stays
+    -- exclusive until a later write.
     IF r.mode <> previous.mode THEN
         PERFORM FROM pawl.entry WHERE name = r.name AND token = r.token FOR UPDATE SKIP LOCKED;
         IF NOT FOUND THEN
@@ -692,7 +698,8 @@ BEGIN
         END IF;
     END IF;
 
-    -- A lost commit may have used the next version, but none as high as this epoch's first token.
+    -- A version must never repeat. A commit that was lost in a crash or failover may have used
+    -- version + 1, but no version as high as b.epoch, the first token after that loss.
     UPDATE pawl.entry
     SET version = greatest(version, b.epoch) + 1, mode = r.mode, value = r.value, timeout_at = NULL,
         expires_at = CASE r.lease_ms WHEN 0 THEN expires_at
@@ -722,7 +729,8 @@ BEGIN
     ELSIF front.mode = 1 AND is_same_kind THEN
         RETURN NULL;
     END IF;
-    -- If a permit was returned, only the row that gets the last permit is new.
+    -- If a semaphore's holder has left, the other holders already know of their grants. Notify only
+    -- the row that moves up to the last permit.
     last_holder := pawl.last_holder(front);
     RETURN (SELECT string_agg(pawl.hand_off(e, b), '') FROM (
                 SELECT e FROM pawl.entry e
@@ -741,10 +749,12 @@ LANGUAGE plpgsql AS $$
 DECLARE
     successor pawl.entry;
 BEGIN
-    -- After a promotion, a row that waits here may have held the lock on the old primary (rule 4).
+    -- expired_until is '-infinity' during the recovery period, so nothing is skipped then. A row
+    -- that waits on a promoted standby may have held the lock on the old primary (rule 4).
     WHILE front.timeout_at <= b.expired_until + is_late::integer * interval '100 ms' LOOP
         SELECT * INTO successor FROM pawl.first_row(front.name, front.token + 1);
-        -- A waiter that has time left yields only to one that has time left too.
+        -- Skip a waiter that still has time left only if the next waiter exists and has not timed
+        -- out.
         EXIT WHEN front.timeout_at > b.now AND (NOT FOUND OR successor.timeout_at <= b.now);
         DELETE FROM pawl.entry WHERE ctid = (
             SELECT ctid FROM pawl.entry WHERE name = front.name AND token = front.token
@@ -776,7 +786,8 @@ BEGIN
         IF has_others THEN
             SELECT * INTO front FROM pawl.first_row(r.name, r.min_token);
         END IF;
-        -- No row behind an exclusive one has held the lock.
+        -- Skipping timed-out waiters is safe only behind an exclusive row, because none of the rows
+        -- there can have held the lock.
         IF deleted.mode = 0 AND deleted.token < front.token THEN
             front := pawl.skip_timed_out(front, b, is_late => (r.wait_ms = 0) IS TRUE);
         END IF;
@@ -786,13 +797,15 @@ BEGIN
         RETURN concat('deleted ', front.token, pawl.admit_waiters(deleted, front, b));
     END IF;
 
-    -- A waiter that was skipped needs no further request to learn that its row is gone.
+    -- pawl.skip_timed_out() may already have deleted the row of a waiter that has timed out. Report
+    -- success, which saves the client a read.
     IF r.wait_ms = 0 AND NOT EXISTS (SELECT FROM pawl.entry WHERE name = r.name AND token = r.token)
     THEN
         RETURN 'deleted 0';
     END IF;
 
-    -- If the row is unchanged, a transaction that has checked it is still open (rule 2).
+    -- The row could not be deleted. If it is unchanged, a transaction that has passed
+    -- pawl.assert_held() still has it locked. Mark it as ended, and leave it in place (rule 2).
     UPDATE pawl.entry SET expires_at = '-infinity'
     WHERE name = r.name AND token = r.token AND version = r.version
       AND expires_at > b.expired_until;
@@ -863,7 +876,7 @@ BEGIN
        pg_try_advisory_xact_lock(1885435756, hashtext(encode(requests[1].name, 'hex')))) THEN
         RETURN NULL;
     END IF;
-    -- The keys are sorted, so that batches do not wait for each other in a circle.
+    -- Take the advisory locks in sorted order, so that two batches cannot deadlock.
     FOR wanted IN SELECT name, hashtext(encode(name, 'hex')) AS key FROM unnest(requests)
                   WHERE op NOT IN ('renew', 'peek') ORDER BY key LOOP
         CONTINUE WHEN pg_try_advisory_xact_lock(1885435756, wanted.key);
@@ -892,7 +905,8 @@ LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET lock_timeout = '900ms' SET jit = off
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off AS $$
 DECLARE
-    -- If a crash undoes a release that let nobody in, the row only stays until its lease ends.
+    -- Commit asynchronously, unless a request needs durability. If a crash undoes a release that
+    -- gave nobody the lock, the row merely stays until its lease ends.
     unused     text := set_config('synchronous_commit', 'off', true);
     busy_names bytea[] := pawl.lock_names(requests);
     r          pawl.request_v1;
@@ -917,15 +931,16 @@ BEGIN
     b := (b.now, CASE WHEN b.recovery_end IS NULL THEN b.now ELSE '-infinity' END, b.recovery_end,
           server.first_token, server.promoted_token, server.lead_us, client_channel);
 
-    -- A client that has given up on a batch reads its rows again on a new connection. If the batch
-    -- ran after that, it would leave rows that nobody releases.
+    -- Run nothing after the client's deadline. The client has then given up on the batch, and reads
+    -- its rows on a new connection. Rows that were created after that read would never be released.
     IF pawl.unix_us(b.now) >= deadline_us THEN
         requests := '{}';
     END IF;
 
-    -- A client's leases are at most as long as its recovery period. Clients with a shorter period
-    -- must wait for those leases too. A create that a recovery refuses gets no lease, so it must not
-    -- prolong that recovery. A renewal shows that a lease existed, even if it is refused.
+    -- Remember the longest recovery period of any client that has a lease. A client's leases can be
+    -- as long as its period, so after a promotion all clients must wait that long. A create that is
+    -- refused during a recovery gets no lease, so it must not prolong that recovery. A renewal
+    -- counts even if it is refused, because it shows that a lease existed.
     IF client_recovery_ms > server.recovery_ms THEN
         UPDATE pawl.state SET recovery_ms = greatest(recovery_ms, client_recovery_ms)
         WHERE EXISTS (SELECT FROM unnest(requests)
@@ -934,12 +949,14 @@ BEGIN
     END IF;
 
     FOREACH r IN ARRAY requests LOOP
-        -- A crash or a promotion can bring deleted rows back, below what the client has seen.
+        -- Ignore a search hint from an earlier epoch. A crash or a promotion can bring back deleted
+        -- rows with tokens below the client's min_token.
         IF client_epoch <> server.first_token THEN
             r.min_token := 0;
         END IF;
-        -- A bound from the last 10 s is good enough. But the clients that have one must save it
-        -- now and then, or a new client would have to step over all the rows that they leave.
+        -- Search for the start of the queue only if the client's min_token is over 10 s old. About
+        -- one create in 500 also searches, and saves the result for all clients. Without that, a
+        -- new client would have to step over all the rows that the active clients have deleted.
         must_save := r.op = 'create' AND r.min_token > 0 AND random() < 0.002;
         IF (must_save OR r.min_token < pawl.unix_us(b.now) + b.lead_us - 10000000)
            AND r.op <> 'renew' AND (r.op = 'peek' OR (r.name = ANY (busy_names)) IS NOT TRUE) THEN
@@ -947,7 +964,7 @@ BEGIN
             r.min_token := queue.lower_bound;
             is_empty := queue.is_empty;
         ELSE
-            is_empty := NULL; -- unknown
+            is_empty := NULL; -- the queue was not searched, so it may or may not be empty
         END IF;
 
         IF r.op = 'peek' THEN
@@ -962,7 +979,9 @@ BEGIN
             reply := coalesce(CASE WHEN r.op = 'create' AND b.recovery_end IS NULL
                                    THEN pawl.begin_queue(r, b, is_empty IS TRUE) END,
                               pawl.read_queue(r, b, expires_rows => true));
-            IF reply = 'again 0' THEN -- the epoch has ended
+            -- pawl.next_token() has ended the epoch. Treat all names as busy, so that the client
+            -- repeats the remaining requests in the new epoch.
+            IF reply = 'again 0' THEN
                 busy_names := ARRAY(SELECT name FROM unnest(requests));
             END IF;
         END IF;
@@ -970,15 +989,18 @@ BEGIN
         must_flush := must_flush OR starts_with(reply, 'written');
     END LOOP;
 
-    -- One client is asked to sweep. If it fails, the next is asked a minute later.
+    -- When a cleanup of expired rows is due, ask exactly one client to call pawl.sweep_v1(). If
+    -- that client fails to do so, a client is asked again a minute later.
     IF b.now >= server.next_sweep_at THEN
         UPDATE pawl.epoch SET next_sweep_at = b.now + interval '1 minute' WHERE ctid = ANY (ARRAY(
             SELECT ctid FROM pawl.epoch WHERE next_sweep_at <= b.now FOR UPDATE SKIP LOCKED));
         must_sweep := FOUND::integer;
     END IF;
 
-    -- Rule 3. A durable commit keeps the advisory locks during its flush. If other clients want the
-    -- same names, it is better to flush afterwards, together with them.
+    -- Written rows must be durable before the reply (rule 3). A durable commit keeps the advisory
+    -- locks during its WAL flush. If other clients want the same names, it is faster to commit
+    -- asynchronously and leave must_flush set, so that the caller flushes after the locks are
+    -- released.
     IF must_flush AND (busy_names IS NULL OR current_setting('synchronous_commit') = 'on') THEN
         unused := pawl.commit_durably();
         must_flush := false;
@@ -999,7 +1021,8 @@ LANGUAGE plpgsql AS $$
 DECLARE
     batch pg_catalog.record;
 BEGIN
-    -- At a higher level the snapshot would be older than the advisory locks (rule 1).
+    -- Switch to READ COMMITTED. At a higher level the snapshot would be taken before the advisory
+    -- locks, and could miss the row of a client that has just got the lock (rule 1).
     IF pg_catalog.current_setting('transaction_isolation')
        OPERATOR(pg_catalog.<>) 'read committed' THEN
         COMMIT;
@@ -1036,22 +1059,24 @@ SET search_path = pg_catalog, pg_temp SET jit = off SET enable_seqscan = off AS 
 DECLARE
     e pawl.entry;
 BEGIN
-    -- FOR KEY SHARE prevents the deletion of the row, but not its renewal. A promotion can bring
-    -- back a row that had expired, while its successor is already working. So the row must not have
-    -- expired before this transaction began.
+    -- FOR KEY SHARE prevents the deletion of the row, but not its renewal. The row must also not
+    -- have expired before this transaction began, because a promotion can bring back an expired row
+    -- while the next holder is already working.
     SELECT * INTO e FROM pawl.entry own
     WHERE own.name = assert_held.name AND own.token = assert_held.token
       AND own.expires_at > now()
     FOR KEY SHARE;
 
-    -- A waiter has a row too, so a snapshot from before the grant can see it, and would miss the
-    -- previous holder's writes. And a promotion can bring back that holder's row, ahead of it.
+    -- The row must also be at the front of its queue. A snapshot from before the grant sees the row
+    -- as a waiter, and would miss the previous holder's writes. A promotion can also bring back the
+    -- previous holder's row, and only one of the two may pass this check.
     IF NOT FOUND OR NOT pawl.is_at_front(e) THEN
         RAISE 'pawl: the lock "%" is no longer held with token %', encode(name, 'escape'), token
         USING ERRCODE = 'PW001';
     END IF;
 
-    -- A process that freezes now would keep the lock for as long as its connection lasts.
+    -- Limit the transaction's idle time if no limit is set. An application that freezes inside the
+    -- transaction would otherwise keep the lock for as long as its connection lasts.
     IF current_setting('idle_in_transaction_session_timeout') = '0' THEN
         PERFORM set_config('idle_in_transaction_session_timeout', '30s', true);
     END IF;
