@@ -2,6 +2,7 @@
 
 import contextlib
 import fnmatch
+import functools
 import os
 import re
 import sys
@@ -22,6 +23,12 @@ os.environ.update(PAWL_SOURCE=SOURCE, PAWL_BUILD=BUILD)
 os.environ["ETCD_UNSAFE_NO_FSYNC"] = "true"
 # It only ends a hung test. Many slow tests run a compiler, which takes minutes on a busy machine.
 SLOW_TIMEOUT_S = 900
+LEFT_OUT_OF_CORE = """
+These were the core tests. Left out: the browser, third-party frameworks, proxies, other compilers,
+packaging, most of ASP.NET Core, each store's own failures, the platform layer, the simulator, the
+models, the fuzz corpora and fault injection. ./dev test --all installs their packages and runs them.
+./dev test --overload runs the flash sales.
+"""
 
 
 @pytest.fixture(params=stores.names())
@@ -79,16 +86,54 @@ def pytest_collectstart(collector):
         sys.path.insert(0, str(collector.path.parent))
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(items):
-    lines = Path(SOURCE, "tests/slow.txt").read_text("utf-8").splitlines()
+@functools.cache
+def read_patterns(name):
+    """Return the lines of slow.txt or core.txt as fnmatch patterns for test ids."""
+    lines = Path(SOURCE, "tests", name).read_text("utf-8").splitlines()
     patterns = [f"tests/{line}*" for line in lines if line and not line.startswith("#")]
-    for path in (pattern.partition("::")[0] for pattern in patterns):
+    for path in map(file_part, patterns):
         if not any(Path(SOURCE).glob(path)):
-            warnings.warn(f"tests/slow.txt: no file matches {path}")
+            warnings.warn(f"tests/{name}: no file matches {path}")
+    return patterns
+
+
+def file_part(pattern):
+    return pattern.partition("::")[0]
+
+
+def matches(text, patterns):
+    return any(fnmatch.fnmatchcase(text, pattern) for pattern in patterns)
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Do not load a file that has no selected test: its imports may not be installed."""
+    if not collection_path.is_file():
+        return None
+    path = os.path.relpath(collection_path, config.rootpath)
+    selection = config.option.markexpr
+    if selection == "core" and not matches(path, map(file_part, read_patterns("core.txt"))):
+        return True
+    if selection.startswith("not slow") and matches(path, read_patterns("slow.txt")):
+        return True
+    return None
+
+
+def position_in_core_list(item):
+    patterns = read_patterns("core.txt")
+    positions = (n for n, pattern in enumerate(patterns) if matches(item.nodeid, [pattern]))
+    return next(positions, len(patterns))
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config, items):
     for item in items:
-        if any(fnmatch.fnmatchcase(item.nodeid, pattern) for pattern in patterns):
+        if matches(item.nodeid, read_patterns("slow.txt")):
             item.add_marker("slow")
+        is_fast = not item.get_closest_marker("slow") and not item.get_closest_marker("overload")
+        if is_fast and matches(item.nodeid, read_patterns("core.txt")):
+            item.add_marker("core")
+    if config.option.markexpr == "core":
+        items.sort(key=position_in_core_list)
     items.sort(key=runs_for_minutes, reverse=True)
     for item in items:
         if item.get_closest_marker("slow") and not runs_for_minutes(item):
@@ -110,6 +155,8 @@ def pytest_unconfigure(config):
     def tests(*outcomes):
         return {report.nodeid for name in outcomes for report in reporter.stats.get(name, [])}
 
+    if config.option.markexpr == "core":
+        print(LEFT_OUT_OF_CORE)
     failed = tests("failed", "error")
     print(
         f"{len(tests('passed') - failed)} passed, {len(failed)} failed, "

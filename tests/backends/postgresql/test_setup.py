@@ -179,7 +179,7 @@ def test_ls_pages_through_the_names_of_its_prefix(server, actor):
     assert sorted(int(lock["name"]) for lock in locks) == list(range(1100))
 
 
-@pytest.mark.parametrize("pooler", [False, True])
+@pytest.mark.parametrize("pooler", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_doctor_describes_the_server(start, pooler):
     server = start(pooler=pooler, settings={"fsync": "on"})
     pawl(server, "init", code=0)
