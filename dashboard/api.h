@@ -1,4 +1,4 @@
-/* The JSON API and the metrics. Reference: docs/dashboard.md. */
+/* The JSON API and the metrics. Reference: pawl-dashboard(1). */
 #ifndef DASHBOARD_API_H
 #define DASHBOARD_API_H
 

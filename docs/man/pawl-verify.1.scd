@@ -19,7 +19,7 @@ on stores that serve waiters in order. Handoffs are slow if a tenth of them take
 so run the command near the store.
 
 The names are tested one after another: NAME, and one name in each quarter of the hash slots.
-A run that is too short for 20 turns of each client per name uses fewer names. If NAME has a hash
+A run that is too short for 20 grants to each client per name uses fewer names. If NAME has a hash
 tag, all names are in its slot.
 
 # OPTIONS

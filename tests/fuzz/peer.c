@@ -217,11 +217,11 @@ static void step(struct fuzz_input *in)
             (void)pawli_node_subscriber(w.node);
         break;
     default:
-        peer_turn(w.loop, (int64_t)fuzz_below(in, 65536) * 100000);
+        peer_iterate_loop(w.loop, (int64_t)fuzz_below(in, 65536) * 100000);
         return;
     }
     if ((what & 64u) == 0)
-        peer_turn(w.loop, 1000000);
+        peer_iterate_loop(w.loop, 1000000);
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t len)

@@ -198,7 +198,7 @@ static unsigned ready_of(const struct pawli_watch *watch)
     return ready & watch->what;
 }
 
-void peer_turn(struct pawli_loop *loop, int64_t by_ns)
+void peer_iterate_loop(struct pawli_loop *loop, int64_t by_ns)
 {
     now_ns += by_ns;
     for (int i = 0; i < WATCHES_MAX; i++) {

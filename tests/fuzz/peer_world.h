@@ -19,6 +19,6 @@ struct peer_conn {
 extern struct peer_conn peer_conns[PEER_CONNS];
 
 /* Advances the clock by @by_ns and runs one loop iteration. */
-void peer_turn(struct pawli_loop *loop, int64_t by_ns);
+void peer_iterate_loop(struct pawli_loop *loop, int64_t by_ns);
 
 #endif

@@ -27,39 +27,39 @@ bool sim_stopped(const struct sim_client *client)
     return !client->alive || client->paused_until_ns > client->w->now_ns;
 }
 
-/* ---- turns ---- */
+/* ---- wakeups ---- */
 
-static void turn_event(struct sim_world *w, void *arg, int64_t number)
+static void wakeup_event(struct sim_world *w, void *arg, int64_t number)
 {
     struct sim_client *client = arg;
 
-    if ((uint64_t)number != client->turn_seq || client->killed)
+    if ((uint64_t)number != client->wakeup_seq || client->killed)
         return;
-    client->turn_at_ns = PAWLI_NEVER;
+    client->wakeup_at_ns = PAWLI_NEVER;
     if (sim_stopped(client))
         return;
     if (client->preempted) {
         sim_threads_wake(client, w->now_ns + 100 * SIM_US);
         return;
     }
-    sim_log(w, "turn", client->number, 0);
+    sim_log(w, "wakeup", client->number, 0);
     sim_client_enter(client);
     sim_threads_run(client);
     sim_client_leave(client);
     sim_client_app_soon(client, sim_between(&client->rng, 1000, 100 * SIM_US));
 }
 
-/* Only the earliest wake-up is kept. Each turn schedules the next one. */
+/* Only the earliest wakeup is kept. Each wakeup schedules the next one. */
 void sim_threads_wake(struct sim_client *client, int64_t at_ns)
 {
     struct sim_world *w = client->w;
 
-    if (client->killed || at_ns >= client->turn_at_ns)
+    if (client->killed || at_ns >= client->wakeup_at_ns)
         return;
     if (at_ns < w->now_ns)
         at_ns = w->now_ns;
-    client->turn_at_ns = at_ns;
-    sim_at(w, at_ns, turn_event, client, (int64_t)++client->turn_seq);
+    client->wakeup_at_ns = at_ns;
+    sim_at(w, at_ns, wakeup_event, client, (int64_t)++client->wakeup_seq);
 }
 
 static void app_event(struct sim_world *w, void *arg, int64_t number)
@@ -110,7 +110,7 @@ static void resume(struct sim_world *w, void *arg, int64_t number)
         client->frozen_ns = 0;
     }
     sim_log(w, "resumed", client->number, 0);
-    client->turn_at_ns = PAWLI_NEVER;
+    client->wakeup_at_ns = PAWLI_NEVER;
     /* Resume the application and the engine in random order. */
     sim_threads_wake(client, w->now_ns + sim_between(&client->rng, 1000, 500 * SIM_US));
     if (client->app_pending)
@@ -144,7 +144,7 @@ void sim_client_open(struct sim_client *client)
     client->generation++;
     client->alive = true;
     client->killed = false;
-    client->turn_at_ns = PAWLI_NEVER;
+    client->wakeup_at_ns = PAWLI_NEVER;
     client->app_pending = false;
     client->starved_until_ns = 0;
     client->disturbed_ns = w->now_ns;
@@ -172,7 +172,7 @@ static void forget(struct sim_client *client)
 {
     client->pawl = NULL;
     client->alive = false;
-    client->turn_seq++;
+    client->wakeup_seq++;
     for (int i = 0; i < client->w->plan.n_actors; i++)
         if (client->actor[i] != NULL)
             sim_actor_reset(client->actor[i]);

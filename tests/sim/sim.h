@@ -159,8 +159,8 @@ struct sim_client {
     int64_t paused_until_ns;
     int64_t starved_until_ns;
     int64_t disturbed_ns; /* end of the most recent stall */
-    uint64_t turn_seq;    /* turn events with another number are stale */
-    int64_t turn_at_ns;
+    uint64_t wakeup_seq;  /* wakeup events with another number are stale */
+    int64_t wakeup_at_ns;
     bool app_pending;
     int64_t blocked_until_ns[2]; /* to and from the server */
     int64_t slow_ns;
@@ -263,9 +263,9 @@ void sim_client_pause(struct sim_client *client, int64_t until_ns);
 /* Schedules a dispatch if the client's descriptor is readable. */
 void sim_client_app_soon(struct sim_client *client, int64_t in_ns);
 
-/* Schedules a turn of the client's threads at @at_ns. */
+/* Schedules a wakeup of the client's threads at @at_ns. */
 void sim_threads_wake(struct sim_client *client, int64_t at_ns);
-/* Runs the threads that can continue, and schedules the next turn. */
+/* Runs the threads that can continue, and schedules the next wakeup. */
 void sim_threads_run(struct sim_client *client);
 /* Returns the PAWLI_IN and PAWLI_OUT readiness of a socket or wakeup. */
 unsigned sim_fd_ready(const struct sim_client *client, int fd);

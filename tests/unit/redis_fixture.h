@@ -156,8 +156,8 @@ static inline void fixture_reset(void)
     assert_int_equal(fixture_setup(NULL), 0);
 }
 
-/* One short turn of the loop. */
-static inline void turn(void)
+/* One short iteration of the loop. */
+static inline void iterate_loop(void)
 {
     pawli_loop_run(fx.loop, pawli_boot_ns() + 2 * MS);
 }
@@ -166,7 +166,7 @@ static inline void turn(void)
 #define UNTIL(condition)                                                                           \
     do {                                                                                           \
         int64_t limit_ns_ = pawli_boot_ns() + 10000 * MS;                                          \
-        for (; !(condition); turn())                                                               \
+        for (; !(condition); iterate_loop())                                                       \
             if (pawli_boot_ns() > limit_ns_)                                                       \
                 fail_msg("never: %s; log:\n%s", #condition, fx.log);                               \
     } while (0)

@@ -57,14 +57,14 @@ static void control_characters_are_refused(void **state)
                                        "\x1f",         "\x7f",         "\xc2\x80", "\xc2\x9f",
                                        "\xe2\x80\xa8", "\xe2\x80\xa9", "ok\r" };
     /* Bidirectional control characters. */
-    static const char *const turns[] = { "\xe2\x80\x8e", "\xe2\x80\x8f", "\xe2\x80\xaa",
-                                         "\xe2\x80\xae", "\xe2\x81\xa6", "\xe2\x81\xa9" };
+    static const char *const direction_marks[] = { "\xe2\x80\x8e", "\xe2\x80\x8f", "\xe2\x80\xaa",
+                                                   "\xe2\x80\xae", "\xe2\x81\xa6", "\xe2\x81\xa9" };
 
     (void)state;
     for (size_t i = 0; i < N_OF(bad); i++)
         assert_int_equal(label(bad[i]), PAWL_EOWNER);
-    for (size_t i = 0; i < N_OF(turns); i++)
-        assert_int_equal(label(turns[i]), PAWL_EOWNER);
+    for (size_t i = 0; i < N_OF(direction_marks); i++)
+        assert_int_equal(label(direction_marks[i]), PAWL_EOWNER);
 }
 
 static void invalid_utf8_is_rejected(void **state)

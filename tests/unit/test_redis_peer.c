@@ -150,7 +150,7 @@ static void reply_may_be_split_anywhere(void **state)
     for (size_t cut = 1; cut < strlen(granted); cut++) {
         send_acquire();
         reply_part(granted, cut);
-        turn();
+        iterate_loop();
         assert_false(fx.call.done);
         reply(granted + cut);
         assert_int_equal(await_result(&fx.call), 0);
@@ -238,7 +238,7 @@ static void oversized_reply_drops_the_connection(void **state)
         ssize_t n = send(peer.fd, flood, sizeof flood, MSG_NOSIGNAL);
 
         sent += n > 0 ? (size_t)n : 0;
-        turn();
+        iterate_loop();
     }
     assert_true(fx.call.done);
     assert_int_equal(fx.state, PAWL_EPROTOCOL);
