@@ -325,7 +325,7 @@ def test_production_lists_the_manual_checks():
     page = read_file(os.path.join(SOURCE, "docs", "production-checklist.md"))
     for finding in found:
         if finding["severity"] == "question":
-            assert finding["message"].split("?")[0] in page.replace("\n", " "), finding
+            assert finding["message"].split("?")[0] in " ".join(page.split()), finding
 
 
 def test_findings_for_a_held_lock(redis):
