@@ -6,8 +6,7 @@ import sys
 from pathlib import Path
 
 sys.path += [
-    str(Path(__file__).resolve().parents[2] / folder)
-    for folder in ["tools", "bindings/python"]
+    str(Path(__file__).resolve().parents[2] / folder) for folder in ["tools", "bindings/python"]
 ]
 
 import cache
