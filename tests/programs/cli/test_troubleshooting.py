@@ -19,7 +19,7 @@ LEVEL = r"(?:FAIL|WARN|note|ok|check): "
 def quotes():
     """Map each cause in the page's tables to patterns for its quoted output."""
     found = {}
-    for cause, cell in re.findall(rf"^\| ([^|]+) \| (`{LEVEL}[^|]+) \|", PAGE, re.M):
+    for cause, cell in re.findall(rf"^\| ([^|]+?) +\| (`{LEVEL}[^|]+) \|", PAGE, re.M):
         quoted = re.findall("`([^`]+)`", cell)
         found[cause] = [re.sub(r"\\\.\\\.\\\.", ".*", re.escape(text)) for text in quoted]
     return found
