@@ -111,7 +111,7 @@ int pawli_etcd_list(struct pawli_admin *admin, struct pawli_scan *scan)
 
     session_open(&s, admin);
     pawli_etcd_keys(s.root, prefix, prefix_len, "", &keys);
-    /* There is no root and no prefix. In etcd, the range from NUL to NUL means all keys. */
+    /* Without a root and a prefix, list all keys. etcd writes that as the range from NUL to NUL. */
     if (keys.first.len == 1) {
         keys.first.data[0] = keys.end.data[0] = '\0';
     } else { /* match all names with the prefix: drop the '/' that was appended to it */

@@ -328,9 +328,9 @@ static void fail_transaction(struct operation *op, int error, const char *detail
 {
     bool create = op->request->op == PAWLI_ORDERED_CREATE;
 
-    /* Retry with a lease for this entry alone. Nothing was written, and the cause may be the shared
-     * lease: an operator has revoked it, or has removed the permission for one of its other
-     * keys. */
+    /* If etcd has refused a write on a shared lease, retry with a lease for this entry alone.
+     * Nothing was written, and the shared lease may be the cause: it has expired or was revoked, or
+     * the user has lost the permission for one of its other keys. */
     if (op->shares_lease && (error == PAWL_EDEADLINE || error == PAWL_ENOPERM)) {
         if (error == PAWL_EDEADLINE)
             stop_sharing_lease(op);

@@ -480,9 +480,8 @@ int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url)
     etcd->credentials = etcd->ordered.env->credentials;
     if (etcd->credentials->password != NULL && etcd->credentials->username == NULL)
         return pawli_url_error("etcd needs a user name with the password");
+    /* Loading the system's root certificates is slow, so do it here and not on the event loop. */
     if (url->tls && opts->ca_file == NULL && !etcd->tls.insecure)
-        /* Loading the system's root certificates is slow, so do it here and not on the event
-         * loop. */
         pawli_tls_load_roots(&etcd->roots);
     etcd->timer.fire = on_timer;
     etcd->hosts = (struct pawli_hosts){

@@ -51,8 +51,8 @@ struct pawli_rpc {
 
     /* Private to channel.c. */
     struct pawli_list link;
-    bool handshake; /* a login or a connection check that channel.c has sent itself */
-    bool retried;
+    bool handshake;      /* a login or a connection check that channel.c has sent itself */
+    bool retried;        /* already repeated once with a new authentication token */
     int64_t deadline_ns; /* when a running unary call times out; 0 for any other call */
 };
 
@@ -78,7 +78,7 @@ struct pawli_etcd {
         PAWLI_CHANNEL_DOWN,
         PAWLI_CHANNEL_HANDSHAKE,
         PAWLI_CHANNEL_UP,
-        PAWLI_CHANNEL_REFRESH,
+        PAWLI_CHANNEL_REFRESH, /* logging in again for a new token; new calls wait */
         PAWLI_CHANNEL_CLOSED
     } state;
     struct pawli_stream stream;
@@ -86,7 +86,7 @@ struct pawli_etcd {
     struct pawli_grpc grpc;
     struct pawli_timer timer;
     char authority[280];
-    char *token;
+    char *token; /* the authentication token that etcd issued, or NULL */
 
     struct pawli_list queued;
     struct pawli_list running; /* the calls that have been sent, oldest first */
@@ -94,7 +94,7 @@ struct pawli_etcd {
 
     /* The watches, managed by watch.c. */
     struct pawli_rpc *watch_stream; /* the one gRPC stream that carries all watches */
-    bool watch_stream_worked;
+    bool watch_stream_worked;       /* etcd has accepted a watch on this stream */
     struct pawli_list watches;
     int64_t next_watch_id;
 };

@@ -37,10 +37,12 @@
 #define POLL_MIN_NS (200 * PAWLI_NS_PER_US)
 #define POLL_MAX_NS (20 * PAWLI_NS_PER_MS)
 #define FAR_POLL_MAX_NS (200 * PAWLI_NS_PER_MS)
+/* An estimate of the time that each entry of a queue adds to one handoff of the lock. */
 #define HANDOFF_NS_PER_ENTRY (6 * PAWLI_NS_PER_US)
 /* A request that has found its file locked for this long counts as stalled, as behind a stopped
  * process. It then no longer counts toward the client's limit on requests in flight. */
 #define STALLED_NS (50 * PAWLI_NS_PER_MS)
+/* The delay before a folder that was unusable is checked again. */
 #define REJOIN_NS (500 * PAWLI_NS_PER_MS)
 
 struct file_store {

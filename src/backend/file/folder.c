@@ -528,10 +528,9 @@ static int write_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket
 
     header.body_len = (int64_t)pawli_buf_len(&body);
     header.body_checksum = checksum(pawli_buf_data(&body), pawli_buf_len(&body));
-    if (header.body_offset + header.body_len >
-        /* Never overwrite the old body, which must survive an interrupted write. If the new body
-         * does not fit before it, put the new body after it. */
-        bucket->body_offset)
+    /* Never overwrite the old body, which must survive an interrupted write. If the new body does
+     * not fit before it, put the new body after it. */
+    if (header.body_offset + header.body_len > bucket->body_offset)
         header.body_offset = bucket->body_offset + bucket->body_len;
     rc = pawli_file_write(bucket->file, header.body_offset, pawli_buf_data(&body),
                           pawli_buf_len(&body));

@@ -6,10 +6,12 @@
  * - pawl-state has the id of the boot in which the buckets were written, and the bounds of the
  *   revisions, which serve as fencing tokens. It is the only file that is flushed to disk.
  * - pawl-clients is empty. Every open client has a shared file lock on it.
+ * - pawl-new is the temporary name of a bucket that is being created.
  *
- * A file is read and written only under its exclusive file lock, which a process keeps for one
- * operation. No function waits for a file lock: it returns PAWL_EBUSY instead. After PAWL_EBUSY or
- * any error, folder->detail has the explanation, and no entry has changed. */
+ * A file that other clients may be using is read and written only under its exclusive file lock,
+ * which a process keeps for one operation. No function waits for a file lock: it returns PAWL_EBUSY
+ * instead. After PAWL_EBUSY or any error, folder->detail has the explanation, and no entry has
+ * changed. */
 #ifndef PAWLI_BACKEND_FILE_FOLDER_H
 #define PAWLI_BACKEND_FILE_FOLDER_H
 
@@ -74,8 +76,8 @@ void pawli_folder_destroy(struct pawli_folder *folder);
  * pawli_folder_join() does. Otherwise it creates nothing. */
 int pawli_folder_check(struct pawli_folder *folder);
 /* Registers this client in the folder. Creates and checks the folder, and discards the entries from
- * before a reboot. The other functions do this when they need it, but not merely to find that a
- * bucket is missing. */
+ * before a reboot. pawli_bucket_begin() calls this itself, unless the bucket file is missing and is
+ * not to be created. */
 int pawli_folder_join(struct pawli_folder *folder);
 /* Makes the revisions, and so the fencing tokens, of all buckets that are created later greater
  * than `floor`. */

@@ -32,7 +32,7 @@
 
 struct table {
     struct pawli_mutex mutex;
-    unsigned generation;
+    unsigned generation; /* tells a forked child that the table is its parent's; see get_table() */
     bool has_warned;
     /* The revision of the last write, from which fencing tokens come. It keeps up with the wall
      * clock in microseconds. */
@@ -40,7 +40,7 @@ struct table {
     struct pawli_list queues;
     struct pawli_map queues_by_name;
     struct pawli_map items_by_key; /* the entries of all queues, by queue and key */
-    struct pawli_timers expiries;  /* delete expired entries; run each time the mutex is taken */
+    struct pawli_timers expiries;  /* one timer per entry; lock_table() runs those that are due */
 };
 
 /* The queue of one lock. It is freed when its last entry is removed. */

@@ -25,7 +25,7 @@ struct query {
     /* The creation revision of the last holder when the revocation began. Later entries are not
      * revoked, even if they get the lock while the revocation runs. */
     int64_t last_holder_created;
-    bool matched;
+    bool matched; /* the revocation has found a holder to which it applies */
 };
 
 static void finish(struct query *q, int result, const char *detail)
@@ -159,9 +159,9 @@ static void revoke_next_holder(struct query *q, size_t n_holders)
     finish(q, q->matched ? 0 : PAWL_ENOTHELD, NULL);
 }
 
-/* Reports `entries` as the holders, for admission control. It needs only the start of each owner's
- * id, and only on stores that allow re-entry from another client. On those stores an entry's key
- * begins with that part of the id, so the values need not be read. */
+/* Reports `entries` as the holders to admission control, which uses them to recognize a re-entry
+ * from another client. The start of each owner's id is enough for that. On stores that allow such a
+ * re-entry, an entry's key begins with that part of the id, so the values need not be read. */
 static int describe_holders(struct pawli_query *query, const struct pawli_entry *entries,
                             size_t n_entries)
 {

@@ -178,7 +178,7 @@ struct attempt {
     char *value;
     struct hold *hold;             /* the hold that ADD_HOLD or DROP_HOLD writes */
     struct pawli_renewal *renewal; /* the renewal that the reply to RENEW completes */
-    bool lists_for_view;
+    bool lists_for_view;           /* the reply's list also refreshes the client's cached queue */
     bool doubted; /* the entry may have changed meanwhile, so read it again after the reply */
 };
 
@@ -444,8 +444,8 @@ static bool can_grant(struct contender *c, const struct hold *h)
         return false;
     /* A grant normally needs a recent write. The exception is an owner's only hold that did not
      * have to wait: if its write is old, the store is slow, and another write would be no better.
-     * With several holds there is no exception, because they inherit the maximum hold time from the
-     * timestamp in the entry. */
+     * An owner with several holds needs the recent write, because they count their maximum hold
+     * time from the timestamp in the entry, and an old timestamp would shorten it. */
     return (!h->waited && c->record.n_holds == 1) ||
            pawli_is_recent_proof(pawli_boot_ns() - h->sent_ns, lease_ms);
 }
@@ -1113,8 +1113,8 @@ static void send_drop_hold(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
     int64_t unix_ms = pawli_unix_ms();
-    /* Start with the minimum hold time that an earlier release by this owner has left in the
-     * entry. */
+    /* The rest of a minimum hold time that an earlier release by this owner has stored in the
+     * entry. This release must not shorten it. */
     int64_t min_hold_ms = record.min_hold_end_ms - unix_ms;
     bool last = record.n_holds == 1;
 

@@ -55,8 +55,8 @@ struct pawli_entry {
     /* For the transport's use: this client created the etcd lease in `session` for this entry
      * alone, so revoking that lease frees no other lock. */
     bool has_private_lease;
-    /* If another library wrote the entry, the text for a PAWL_EBUSY that the entry causes (see
-     * pawli_foreign_detail()). NULL for pawl's own entries. */
+    /* If another library wrote the entry: the error detail for an acquire that fails with
+     * PAWL_EBUSY behind it (see pawli_foreign_detail()). NULL for pawl's own entries. */
     const char *foreign_detail;
 
     /* In a list of the queue, the members below may be zero unless the request has
@@ -130,7 +130,8 @@ struct pawli_ordered_request {
     /* The reply must include a list of the queue. Set for LIST, and for a CREATE that lists after
      * its write. The six flags below say what that list must provide. */
     bool wants_list;
-    /* The list may be out of date, as from a follower, if it reflects all writes to `entry`. */
+    /* The list may be out of date, as from a ZooKeeper follower, provided that it reflects all
+     * writes to the caller's own entry. */
     bool may_lag;
     /* The caller has filled in token_offset, so the transport need not read it from the store. */
     bool knows_offset;
@@ -263,6 +264,8 @@ struct pawli_ordered_store {
     /* Private to recipe.c and view.c. */
     struct pawli_map views;    /* this client's cached queues, by lock name */
     struct pawli_map by_owner; /* each owner's struct contender, by lock name and owner */
+    /* The requests without a reply, except renewals, and the number that the transport has passed
+     * to pawli_ordered_set_stalled(). Together they decide whether a new acquire may be sent. */
     size_t n_in_flight, n_stalled;
     /* The size of all entries of this client, as counted toward PAWLI_SESSION_BYTES_MAX. */
     size_t reserved_bytes;
@@ -320,8 +323,9 @@ void pawli_ordered_entry_granted(struct pawli_ordered_store *store, const char *
 void pawli_ordered_queue_changed(struct pawli_ordered_store *store, const char *name,
                                  size_t name_len);
 
-/* Helps to list locks. Consumes `names`, a sequence of NUL-terminated lock names, and passes those
- * that match the client's prefix and scan->pattern to scan->add. */
+/* Reports the lock names that a backend has found for `pawl ls`. Consumes `names`, a sequence of
+ * NUL-terminated names, and passes those that match the client's prefix and scan->pattern to
+ * scan->add. */
 int pawli_scan_names(const struct pawli_admin *admin, struct pawli_scan *scan,
                      struct pawli_buf *names);
 

@@ -34,10 +34,10 @@ struct pawli_record {
     int64_t ttl_ms;
     /* The next four members are Unix times on the writer's clock, or 0. Mutual exclusion does not
      * depend on them, so a wrong clock cannot cause two holders. */
-    int64_t queued_ms;
-    int64_t since_ms;
-    int64_t hard_deadline_ms;
-    int64_t min_hold_end_ms;
+    int64_t queued_ms;        /* when the owner joined the queue */
+    int64_t since_ms;         /* when the owner got the lock; for a waiter, its last write */
+    int64_t hard_deadline_ms; /* when the maximum hold time ends */
+    int64_t min_hold_end_ms;  /* when the minimum hold time of a released hold ends */
     char process[160];
     char owner[PAWL_OWNER_TEXT_MAX + 1];
     const char *holds; /* the lines of the holds; points into the text that was parsed */

@@ -26,14 +26,14 @@
  * while a watch of the whole queue is running, because restarting that watch costs another list. */
 #define NEAR_PLACES 8
 #define NEAR_PLACES_WHILE_WATCHING 32
-/* A waiting client lists the queue at least this often. That is how it notices that its own entry
- * was deleted, or that a watch has silently stopped working. */
+/* A waiting client lists the queue at least this often. That is how it notices that its first
+ * waiter's entry was deleted, or that a watch has silently stopped working. */
 #define POLL_INTERVAL_NS (5000 * PAWLI_NS_PER_MS)
 /* No lock is granted from a cached queue that was listed longer ago than this. An operator may have
  * deleted the waiter's own entry since then, and a client does not watch that entry. */
 #define LIST_TRUSTED_NS (1000 * PAWLI_NS_PER_MS)
-/* A client knows when it removes one of its own entries, so it normally needs no watch on them. It
- * starts one only after the queue has not moved for this long. */
+/* On ZooKeeper, a client recognizes its own entries by view->tag. It knows when it removes them, so
+ * it watches them only after the queue has not moved for this long. */
 #define STALLED_QUEUE_NS (100 * PAWLI_NS_PER_MS)
 
 struct deletion {

@@ -36,7 +36,7 @@ struct pawli_waiter {
     const struct pawli_entry *entry;
     void (*notify)(struct pawli_waiter *waiter, enum pawli_waiter_event event);
     struct pawli_list link;
-    bool is_new;
+    bool is_new; /* PAWLI_WAITER_BLOCKED has not been sent yet */
 };
 
 struct pawli_view {
@@ -47,17 +47,18 @@ struct pawli_view {
     char tag[PAWLI_VIEW_TAG_LEN + 1];
     struct pawli_entry *entries; /* the cached queue, without the entries' values */
     size_t n_entries;
-    bool is_listing;
+    bool is_listing;           /* a request whose list will replace `entries` is in flight */
     struct pawli_list waiters; /* this client's waiters, in queue order */
 
     /* recipe.c maintains this group of members. */
     struct pawli_list contenders;
     bool knows_offset;
     uint64_t token_offset;
-    /* The first entry's has_ended, from this client's latest list. It explains a PAWL_EBUSY. */
+    /* In this client's latest list, the first entry was released or expired, but still blocked the
+     * queue. The detail of a PAWL_EBUSY then says so. */
     bool front_has_ended;
-    /* The first entry's foreign_detail, from this client's latest list. It explains a
-     * PAWL_EBUSY. */
+    /* The detail for a PAWL_EBUSY if another library held the lock in this client's latest list;
+     * otherwise NULL. */
     const char *front_foreign_detail;
 
     /* Private to view.c. */

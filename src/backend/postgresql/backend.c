@@ -192,8 +192,8 @@ static bool take_own_entry(struct pawli_ordered_request *request,
 }
 
 /* Copies a reply into its request, and returns the request's result. Also reports grants and
- * changes of the queue to this client's own waiters, because the server sends NOTIFY only to other
- * clients. */
+ * changes of the queue to this client's own waiters, because the server normally sends no NOTIFY to
+ * the client that made the change. */
 static int apply_reply(struct pawli_pg_store *store, struct pawli_ordered_request *request,
                        const struct pawli_pg_reply *reply)
 {

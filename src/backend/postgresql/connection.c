@@ -82,8 +82,11 @@ static void disconnect(struct pawli_pg_connection *c, int error, const char *rea
     enum pawli_pg_state state = c->state;
     char detail[256];
 
-    /* The last accepted primary has replied, so it still exists, even if it is full or starting.
-     * Cancel the countdown after which an older primary would be accepted. */
+    /* After a failover, the client goes back to an old primary only if the new one stays
+     * unreachable until fallback_ns (see accept_timeline()). If the new primary has replied, even
+     * with an error such as "too many connections", it may still serve other clients, and using the
+     * old one could grant their locks again. Cancel that countdown, unless the reply shows that the
+     * host is no longer the primary. */
     if (c->has_replied && c->hosts.current == c->primary.host && error != PAWL_ENOTPRIMARY)
         c->primary.fallback_ns = 0;
     close_socket(c);
@@ -284,7 +287,8 @@ static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
 /* Returns false if the server is an old primary: its timeline is older than one that this client
  * has used. Such a server does not know the new primary's locks, and could grant them again. But an
  * operator may have gone back to it, or to a backup, on purpose. It is therefore accepted once the
- * newer primary has been unreachable for as long as a lease can last. */
+ * newer primary has been unreachable for fallback_ms. That is the recovery period, which no lease
+ * exceeds, or 30 s if the period is turned off. */
 static bool accept_timeline(struct pawli_pg_connection *c, const PGresult *rows)
 {
     const char *system = pawli_pg_column(rows, "system_identifier");
@@ -358,14 +362,16 @@ static void finish_caller_query(struct pawli_pg_connection *c, int error, PGresu
         PQclear(rows);
         rows = NULL;
     }
-    /* The server is no longer the primary. Disconnect, to search for the new primary. */
+    /* If the server is no longer the primary, disconnect to search for the new one. */
     if (error == PAWL_ENOTPRIMARY) {
         disconnect(c, error, reason);
         return;
     }
     c->state = PAWLI_PG_IDLE;
     pawli_backoff_reset(&c->hosts.backoff);
-    /* The server works, so stalled connections without a known server process are probably dead. */
+    /* The server has run a query, so earlier connections that still have no reply are probably
+     * dead. Close those whose server process was never identified, because processes.sql cannot
+     * check them. */
     if (error == 0)
         pawli_pg_stalled_close_unknown(&c->stalled);
     c->events->reply(c, error, rows, error < 0 ? reason : NULL);
@@ -415,10 +421,10 @@ static bool collect_results(struct pawli_pg_connection *c)
             PQclear(c->rows);
             c->rows = next;
         }
+        /* Stop on a broken connection or during COPY, where libpq would return the same result for
+         * ever. */
         if (PQstatus(c->conn) == CONNECTION_BAD || PQresultStatus(c->rows) == PGRES_COPY_IN ||
             PQresultStatus(c->rows) == PGRES_COPY_OUT || PQresultStatus(c->rows) == PGRES_COPY_BOTH)
-            /* On a broken connection or during COPY, libpq would return the same result for
-             * ever. */
             return false;
     }
     return false;

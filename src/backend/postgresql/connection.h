@@ -47,7 +47,7 @@ enum pawli_pg_state {
     PAWLI_PG_DORMANT,
     PAWLI_PG_LOGGING_IN, /* libpq connects, sets up TLS and authenticates */
     PAWLI_PG_CLEANING,   /* terminates this client's stalled server processes (processes.sql) */
-    PAWLI_PG_CHECKING,   /* checks the server's version, role and permissions (connect.sql) */
+    PAWLI_PG_CHECKING,   /* checks for a supported primary, and permissions (connect.sql) */
     PAWLI_PG_COMPARING,  /* checks that the server is not an old primary (timeline.sql) */
     PAWLI_PG_CANCELING,  /* cancels pawl's writes that are stuck on the server (cancel.sql) */
     PAWLI_PG_IDLE,
@@ -59,12 +59,10 @@ struct pawli_pg_connection {
     enum pawli_pg_state state;
     bool has_pooler; /* a pooler such as PgBouncer is in between, so no NOTIFY arrives */
     bool lacks_tls;  /* clear text to another machine, although the address allows TLS */
-    bool
-        /* The server accepted the login without a password, a Unix socket or a client
-         * certificate. */
-        lacks_authentication;
+    /* The server accepted the login without a password, a Unix socket or a client certificate. */
+    bool lacks_authentication;
     bool has_table; /* the table pawl.entry existed at the time of the login */
-    char channel[sizeof "pawl_" + PAWLI_ID_LEN];
+    char channel[sizeof "pawl_" + PAWLI_ID_LEN]; /* this client's NOTIFY channel */
 
     /* The server's clock is at least this far ahead of the local boot clock. It converts a local
      * deadline to server time. The backend updates it after each batch. */
@@ -93,7 +91,7 @@ struct pawli_pg_connection {
 
     bool has_replied; /* the server has replied on `conn`, so it has a process for it */
     bool was_resumed; /* `conn` had timed out, and was put back into use when it replied */
-    char process[PAWLI_PG_PROCESS_SIZE];
+    char process[PAWLI_PG_PROCESS_SIZE]; /* the id of the server process, or "" if unknown */
     PGresult *check; /* the result of connect.sql, kept while timeline.sql runs */
     PGconn *conn;
     struct pawli_watch watch;

@@ -20,6 +20,7 @@ struct pawli_pg_header {
     int64_t must_sweep;
 };
 
+/* The outcome of one request. The section "Requests" of sql/schema.sql explains each value. */
 enum pawli_pg_status {
     PAWLI_PG_READ,
     PAWLI_PG_WRITTEN,

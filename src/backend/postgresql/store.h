@@ -43,7 +43,7 @@ enum pawli_pg_query {
     PAWLI_PG_INSTALL, /* creates or repairs the schema (schema.sql) */
     PAWLI_PG_BATCH,
     PAWLI_PG_STATEMENT,
-    PAWLI_PG_CLEANUP /* ROLLBACK, UNLISTEN or a sweep; a failure is only logged */
+    PAWLI_PG_CLEANUP /* ROLLBACK, UNLISTEN or pawl.sweep_v1(); a failure is only logged */
 };
 
 struct pawli_pg_store {
@@ -70,6 +70,8 @@ struct pawli_pg_store {
     /* The hash of the last lock name for which the server refused a request twice as busy. Only
      * this name gets the long backoff. */
     uint64_t crowded_hash;
+    /* The server may have run LISTEN for this client, and an UNLISTEN is due, respectively. Every
+     * NOTIFY wakes every listener, so a client without waiters stops listening. */
     bool may_be_listening, must_unlisten;
     struct pawli_timer unlisten_timer;
     /* Send a batch even without requests. After a reconnect, its reply reveals a failover. */

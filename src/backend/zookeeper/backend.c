@@ -24,7 +24,7 @@
 #include "util/map.h"
 
 #define DEFAULT_TICK_MS 2000 /* the tickTime of ZooKeeper's sample configuration */
-/* How often to try creating an entry's node. A lock's empty parent node can be deleted just after
+/* The most attempts to create an entry's node. A lock's empty parent node can be deleted just after
  * this client has created it. Creating the entry then fails, and both steps are repeated. */
 #define CREATE_ATTEMPTS_MAX 8
 /* What an entry's path takes in a ZooKeeper message beyond its parent's path: a slash, the node's
@@ -251,9 +251,9 @@ static void finish_list(struct pawli_zk_task *task)
         pawli_zk_fail(task, op->rc);
         return;
     }
+    /* If all nodes were read, sort them by creation zxid, which unlike the sequence number does not
+     * overflow. Nodes that were deleted meanwhile have 0, so they come first and are skipped. */
     if (op->n_to_read == op->n_entries)
-        /* Sort by creation zxid, which unlike the sequence number does not overflow. Nodes that
-         * were deleted meanwhile have 0, so they come first and are skipped. */
         sort_entries(op);
     request->entries = op->entries;
     request->n_entries = op->n_entries;
@@ -276,10 +276,10 @@ static void read_entries(struct pawli_zk_task *task)
 
     task->step = finish_list;
     sort_entries(op);
+    /* Read all nodes if the caller needs their data, or if the sequence numbers may have overflowed
+     * (version -1), in which case only the nodes' creation zxids give the order. */
     if (op->n_entries > 0 &&
         (request->wants_details || !request->wants_list || op->entries->version < 0))
-        /* Read all nodes. A version of -1 means that the sequence numbers have overflowed, so only
-         * the nodes' creation zxids give the order. */
         op->n_to_read = op->n_entries;
     else if (op->n_entries > 0 && request->for_reader && op->entries->mode == PAWL_MODE_EXCLUSIVE)
         op->n_to_read = 1;

@@ -5,7 +5,8 @@
  *     CHROOT/pawl:token-offset            persistent; a decimal number
  *
  * A reader's node has "-shared" after its ID, and a semaphore's node has "-limitN". The node names
- * alone therefore show who holds the lock. */
+ * alone therefore show who holds the lock, except after a downgrade, which changes only the
+ * node's data. */
 #ifndef PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
 #define PAWLI_BACKEND_ZOOKEEPER_LAYOUT_H
 

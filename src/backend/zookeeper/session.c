@@ -229,8 +229,9 @@ static void close_handle(struct pawli_zk_session *s, enum pawli_close_mode mode)
     pawli_list_splice(&s->in_flight, &s->replied);
 }
 
-/* Logs a failed or lost connection in the same words as net/hosts.c. Only the first round of
- * failures is a warning, so that an outage does not flood the log. */
+/* Logs a failed or lost connection in the same words as net/hosts.c. So that an outage does not
+ * flood the log, only the client's first session logs warnings: until each server has failed once,
+ * and for a newly rejected login. */
 static void log_failure(const struct pawli_zk_session *s, int error)
 {
     const struct pawli_store_env *env = s->store->ordered.env;

@@ -102,8 +102,9 @@ struct pawli_zk_session {
 
     /* backend.c maintains this group of members. */
     struct pawli_zk_session *next;
-    /* An upper bound on the session's ephemeral nodes. Unless it is 0, closing the client does not
-     * end the session. */
+    /* An upper bound on the number of the session's ephemeral nodes. Closing the client ends the
+     * session only if this is 0, because ending it would free locks whose work may still be
+     * running. */
     size_t n_ephemerals;
     struct pawli_zk_batch *open_batch; /* an unsent batch that more renewals can join, or NULL */
 

@@ -14,8 +14,8 @@
 -- 1. Every request, except a renewal and pawl.peek(), runs in READ COMMITTED under an advisory lock
 --    on its lock name. It therefore sees all earlier changes of the queue, and a new row always
 --    joins the end.
--- 2. A lock passes on only when a row is deleted, and a row is never deleted while a transaction
---    that has passed pawl.assert_held() for it is open.
+-- 2. A lock passes on only when a row is deleted or downgraded to shared. Neither happens while a
+--    transaction that has passed pawl.assert_held() for that row is open.
 -- 3. A change that gives a waiter the lock is durable before anybody sees it. A new or updated row
 --    is durable before its client gets the reply. Both also make all earlier changes durable.
 -- 4. A promoted standby may lack recent changes. It adds no row and lets none expire until every
@@ -491,9 +491,9 @@ BEGIN
       AND listener <> coalesce(b.channel, '');
 END $$;
 
--- Reports that the row `e` has got the lock, unless it has expired. Other clients get a NOTIFY with
--- "NAME ID TOKEN". If the row belongs to the calling client, the function instead returns it as a
--- part of the reply.
+-- Reports that the row `e` has got the lock, unless it has expired. Each of the row's channels gets
+-- a NOTIFY with "NAME ID TOKEN". If the row has only the calling client's channel, or if neither
+-- has a channel, the function instead returns the row as a part of the reply.
 CREATE OR REPLACE FUNCTION pawl.hand_off(e pawl.entry, b pawl.batch) RETURNS text
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -819,8 +819,9 @@ END $$;
 ---- Batches ---------------------------------------------------------------------------------------
 
 -- Deletes the expired rows of locks that nobody uses again; a request deletes only those of its own
--- lock. Each call scans 256 blocks of the table, which limits its work. A range of the index would
--- not, because it can have any number of dead rows.
+-- lock. To limit its work, each call covers 256 blocks of the table, although PostgreSQL 12 and 13
+-- still read all blocks. A range of the index would be no limit, because it can have any number of
+-- dead rows.
 CREATE OR REPLACE FUNCTION pawl.sweep_v1() RETURNS void
 LANGUAGE plpgsql SECURITY DEFINER
 SET search_path = pg_catalog, pg_temp SET lock_timeout = '100ms' SET jit = off
@@ -852,6 +853,7 @@ BEGIN
     PERFORM pawl.commit_durably();
 END $$;
 
+-- Waits up to 25 ms for the advisory lock of a lock name, and returns whether it got that lock.
 CREATE OR REPLACE FUNCTION pawl.wait_for_name(key integer) RETURNS boolean
 LANGUAGE plpgsql SET lock_timeout = '25ms' AS $$
 BEGIN
