@@ -33,9 +33,10 @@
 
 /* ---- Node events ---- */
 
-/* For a URL without recovery_period: adopts the period that the server's other clients use. Without
- * it, after a failover this client could acquire lost locks that those clients still hold and are
- * about to restore. */
+/* For a redis:// URL without recovery_period: adopts the period that the server's other clients
+ * use, but at most the default of 30 s. A server that turns out to be a cluster always gets the
+ * default. Without a period, after a failover this client could acquire lost locks that those
+ * clients still hold and are about to restore. */
 static void adopt_recovery_period(struct pawli_redis_store *store)
 {
     struct pawli_topology *topology = store->topology;

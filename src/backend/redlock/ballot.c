@@ -49,8 +49,8 @@
 #define RELEASE_RETRY_MAX_NS (2000 * PAWLI_NS_PER_MS)
 
 /* The state of a ballot (one hold id) on one node. It has two requests, so that the release can be
- * sent without waiting for the reply to the acquire. A slow node is then free again before this
- * client's next acquire reaches it. */
+ * sent without waiting for the reply to the acquire. On a slow node, the lock is then free again
+ * before this client's next acquire arrives. */
 struct vote {
     struct pawli_ballot *ballot;
     struct pawli_voter *voter;
@@ -534,9 +534,9 @@ static void on_release_reply(struct pawli_request *req)
         bool replace_failed = replaced && code != 0;
         bool lacks_tombstone = vote->tombstone && (replaced || !req->release.tombstone);
 
-        /* If replacing this hold with the owner's other hold has failed, that shows only that the
-         * node lacks this one. Still report one remaining hold. Its next renewal finds out whether
-         * it is also lost. */
+        /* A failed VOTE_REPLACE shows that the node lacks the released hold, but says nothing about
+         * the owner's remaining hold (the sibling). So report that one hold is left. The next
+         * renewal finds out whether the sibling is also lost. */
         count_release(vote, code == PAWL_ENOTHELD ? code : 0,
                       replace_failed ? 1 : req->reply.count);
         vote->present = lacks_tombstone || replace_failed;

@@ -21,8 +21,8 @@ struct pawli_ballot_events {
     void (*finished)(struct pawli_hold *hold);
 };
 
-/* Creates a ballot (one attempt on all nodes) with a copy of the hold's current id. Sends nothing
- * yet. Returns NULL if out of memory. */
+/* Creates a ballot with a copy of the hold's current id. Sends nothing yet. Returns NULL if out of
+ * memory. */
 struct pawli_ballot *pawli_ballot_new(struct pawli_quorum *quorum, struct pawli_hold *hold,
                                       const struct pawli_ballot_events *events);
 /* Sends the acquire to all nodes, proposing the fencing token @token. Call it once per ballot.

@@ -36,15 +36,15 @@
 
 #define POLL_MIN_MS 1
 #define POLL_MAX_MS 50
-/* A waiter that is queued for the gate (the helper lock that orders the waiters) still tries the
- * Redlock at this interval, so that a broken gate cannot block it forever. */
+/* A waiter that is queued for the gate still tries the Redlock at this interval, so that a broken
+ * gate cannot block it forever. */
 #define QUEUED_POLL_NS (1000 * PAWLI_NS_PER_MS)
 /* How often a try-lock retries if the votes are split and nobody has a majority. Without retries,
  * all competing clients could report PAWL_EBUSY for a lock that nobody holds. */
 #define SPLIT_RETRIES 8
 #define TOKEN_INCREMENT_MAX 65536
-/* The lease of the gate, the helper lock that orders the waiters. It equals the short TTL that a
- * Redis handoff grants anyway, so a waiter needs no extra round trip to confirm the gate. */
+/* The gate's lease equals the short TTL that a Redis handoff grants anyway, so a waiter needs no
+ * extra round trip to confirm the gate. */
 #define GATE_LEASE_NS (PAWLI_PROVISIONAL_MS * PAWLI_NS_PER_MS)
 
 /* One waiter's hold of the gate, the helper lock on one node that orders a Redlock's waiters. It is
@@ -68,8 +68,9 @@ struct hold {
     struct pawli_ballot *ballot; /* the attempt in flight or the grant; otherwise NULL */
     struct pawli_tally tally;    /* the nodes' replies to the current attempt */
     enum { GATE_NONE, GATE_QUEUED, GATE_HELD, GATE_FAILED } gate_state;
-    /* The helper lock that orders the waiters, while it is queued for or held. It is kept until the
-     * Redlock is released, so that its handoff wakes the next waiter at the right time. */
+    /* Set while this waiter holds the gate or is queued for it. A held gate is released with the
+     * Redlock, which wakes the next waiter. It is not renewed while the Redlock is held, so during
+     * longer work it expires, and the next waiter starts to poll. */
     struct gate *gate;
 
     struct pawli_timer timer;
@@ -84,11 +85,11 @@ struct hold {
     /* An attempt has found the lock busy in a way that would make a try-lock give up. Yielding a
      * free lock to other waiters does not count, nor do the first split votes. */
     bool confirmed_busy;
-    unsigned n_splits;       /* attempts in which nobody had a majority */
-    unsigned action;         /* the PAWLI_VOTE_* of the last attempt */
-    const char *busy_detail; /* explains the last busy reply, or is NULL */
-    uint64_t token_increment;
-    int error; /* the last attempt's error; 0 if it found the lock busy */
+    unsigned n_splits;        /* attempts in which nobody had a majority */
+    unsigned action;          /* the PAWLI_VOTE_* of the last attempt */
+    const char *busy_detail;  /* explains the last busy reply, or is NULL */
+    uint64_t token_increment; /* how far ahead to propose a token: see on_stale_token() */
+    int error;                /* the last attempt's error; 0 if it found the lock busy */
     int64_t error_ns;
     char detail[PAWLI_REDIS_DETAIL];
 };
@@ -140,9 +141,8 @@ static void on_gate_busy(struct pawli_hold *lock)
     gate_of(lock)->was_busy = true;
 }
 
-/* Called when the acquire of the gate, the helper lock that orders the waiters, has a result. The
- * waiter now starts to poll the Redlock. It does so even after an error, because the gate only
- * provides fairness. */
+/* Called when the acquire of the gate has a result. The waiter now starts to poll the Redlock. It
+ * does so even after an error, because the gate only provides fairness. */
 static void on_gate_acquired(struct pawli_hold *lock, int result, const struct pawli_grant *grant,
                              const char *detail)
 {
@@ -151,9 +151,9 @@ static void on_gate_acquired(struct pawli_hold *lock, int result, const struct p
     (void)detail;
     if (hold == NULL)
         return;
-    /* A waiter that has reached the front of the queue gets one full attempt, even past its wait
-     * timeout. With slow nodes, every waiter could otherwise reach the front just before its
-     * timeout, and none would get the lock. */
+    /* A waiter that has reached the front of the queue may finish its next attempt past its wait
+     * timeout, until base.attempt_until_ns. With slow nodes, every waiter could otherwise reach the
+     * front just before its timeout, and none would get the lock. */
     if (result == 0 && hold->gate->was_busy)
         hold->confirmed_busy = false;
     hold->gate_state = result == 0 ? GATE_HELD : GATE_FAILED;
@@ -199,9 +199,8 @@ static struct pawli_voter *choose_gate_node(const struct hold *hold)
     return NULL;
 }
 
-/* Joins the queue of the gate, the helper lock that orders the waiters. If no node is healthy or
- * memory runs out, the waiter polls the Redlock directly, and tries to join after its next busy
- * attempt. */
+/* Joins the gate's queue. If no node is healthy or memory runs out, the waiter polls the Redlock
+ * directly, and tries to join after its next busy attempt. */
 static void enter_gate(struct hold *hold)
 {
     struct pawli_voter *voter = choose_gate_node(hold);
@@ -419,15 +418,15 @@ static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
 
 /* Returns the PAWLI_VOTE_* action for the next attempt. CONTEND marks the lock as contended, which
  * makes new acquires queue instead of overtaking the waiters. Only a waiter that has really met a
- * competitor sets the mark. If those that found the queue empty renewed it, it would never
+ * competitor sets the mark. If waiters that found the gate free also set it, the mark would never
  * expire. */
 static unsigned next_action(const struct hold *hold)
 {
     if (hold->base.try_once)
         return PAWLI_VOTE_ACQUIRE;
     /* The waiters ahead may be stuck while the lock is free. A waiter that always yielded to them
-     * would time out although a try-lock would succeed. So shortly before its timeout, it takes a
-     * free lock regardless of the queue. */
+     * would time out although a try-lock would succeed. So if no attempt has found a holder by
+     * shortly before the timeout, the waiter takes a free lock regardless of the queue. */
     if (hold->n_busy > 0 && !hold->confirmed_busy &&
         hold->attempt_ns >= hold->base.deadline_ns - PAWLI_PROBE_NS)
         return PAWLI_VOTE_ACQUIRE;

@@ -23,7 +23,8 @@
 #define PAWLI_QUORUM_MAX PAWLI_URL_ENDPOINTS_MAX
 
 /* Once a majority has replied, how long to wait for the remaining nodes if their replies could
- * still change the result. */
+ * still change the result. An acquire starts with a quarter of this time, and waits longer after
+ * each attempt in which that was not enough. */
 #define PAWLI_STRAGGLER_NS (100 * PAWLI_NS_PER_MS)
 
 /* One independent server, reached through a standalone Redis store. */
@@ -34,14 +35,14 @@ struct pawli_voter {
     /* Why this server's votes do not count, for example because it is the same server as another
      * node. NULL if they count. */
     const char *rejected;
-    bool failing; /* its last reply to an acquire was an error */
+    bool failing; /* the last acquire, restore or probe on this node failed */
     /* The accumulated time by which this node's replies came later than the majority's. Each
      * punctual reply reduces it. */
     int64_t lag_ns;
     /* When this node last replied to an acquire. */
     int64_t voted_ns;
     size_t n_ballot_requests; /* writes and releases in flight */
-    bool probing;
+    bool probing;             /* `probe` is in flight: see send_recovery_probe() */
     struct pawli_request probe;
 };
 

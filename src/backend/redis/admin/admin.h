@@ -35,18 +35,18 @@ struct pawli_session {
 
     /* A copy of what the client knows about the current primary, updated after each reply. */
     char address[280];
-    uint16_t first_slot;
+    uint16_t first_slot; /* The lowest hash slot that the primary serves. */
     int64_t replica_acks;
     int64_t recovery_period_ms;
-    bool follows_store; /* The URL has no recovery_period. */
+    bool follows_store; /* The URL is redis:// and has no recovery_period. */
     /* The recovery period of other clients, as found on the server when this client connected, or
      * 0. */
     int64_t marker_period_ms;
     struct pawli_tenure tenure;
-    bool is_sharded; /* The server is a proxy in front of several shards. */
-    bool enforces_slots;
+    bool is_sharded;               /* The server is a proxy in front of several shards. */
+    bool enforces_slots;           /* The server refuses a script with keys in two hash slots. */
     const char *recovery_obstacle; /* Why recovery_period cannot work here, or NULL. */
-    const char *acks_obstacle;
+    const char *acks_obstacle;     /* Why replica_acks cannot work here, or NULL. */
 
     size_t n_visited; /* The number of primaries so far, including the current one. */
     /* The topology's generation when the session began. If the set of primaries changes, requests

@@ -61,7 +61,7 @@ int pawli_redis_init(struct pawli_admin *admin, uint64_t token_offset, unsigned 
         return PAWL_ENOTSUP;
     }
     /* Raise the counter of every slot, without PAWL_INIT_FORCE. The recovery periods were already
-     * ended above. One that has started since then is due to a real data loss, and must not be
+     * ended above. One that has started since then may be due to a real data loss, and must not be
      * skipped. */
     for (size_t slot = 0; rc == 0 && needs_counters && slot < PAWLI_SLOTS; slot++)
         rc = init_slot(&session, slot, token_offset, 0);

@@ -105,8 +105,9 @@ static int attempt_result(struct pawli_redis_hold *hold, const struct pawli_requ
 
 /* Returns whether @reply shows a server that is reachable, but briefly unable to serve: it is
  * loading its data, was demoted, or has lost its cluster or sentinels. Even a try-lock retries
- * then. A recovery period is too long for that, and counts only during the first check whether the
- * old primary can end it early. */
+ * then. A recovery period is too long for a try-lock to wait. It counts as brief only while the
+ * client first looks for the old primary, whose proof of a lossless failover would end the period
+ * at once. */
 static bool is_temporary_refusal(const struct pawli_node *node, const struct pawli_reply *reply)
 {
     const char *error = reply->server_error;

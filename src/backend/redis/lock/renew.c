@@ -15,7 +15,7 @@
 #include "util/list.h"
 #include "util/random.h"
 
-/* At about 4 us per lock, a full batch blocks the server for half a millisecond. */
+/* At about 4 microseconds per lock, a full batch blocks the server for half a millisecond. */
 #define BATCH_MAX 128
 /* A safety margin for deciding that a renewal cannot exceed the hold's maximum lifetime. It covers
  * the time before the request is sent, and errors in the estimate of the server's clock. */

@@ -56,8 +56,9 @@ struct pawli_redis_store {
     uint64_t highest_tokens[PAWLI_SLOTS];
 };
 
-/* One acquisition of a Redis lock, from the acquire to the end of the release. Both use `req`, one
- * request at a time, so that a cancel cannot overtake the acquire that it cancels. */
+/* One acquisition of a Redis lock, from the acquire to the end of the release. The acquire and the
+ * release share `req`, one request at a time, so that a cancel cannot overtake the acquire that it
+ * cancels. */
 struct pawli_redis_hold {
     struct pawli_hold base;
     struct pawli_redis_store *store;
@@ -78,6 +79,7 @@ struct pawli_redis_hold {
     struct pawli_wait fsm;
     char *detail;            /* the error message of the last failed request */
     const char *busy_detail; /* explains the last busy reply, or is NULL */
+    /* The last attempt could not join the queue, because the client had not subscribed yet. */
     bool sent_unsubscribed;
     /* The value of store->n_releases when this hold's acquire began, and later when its release
      * began. Comparing two holds' values shows whether a release began before an acquire. */
@@ -85,7 +87,7 @@ struct pawli_redis_hold {
     /* Describes the hold's entry in the server's queue. waiter.subscriber is NULL if there is
      * none. */
     struct pawli_waiter_args waiter;
-    uint64_t ticket;
+    uint64_t ticket; /* the score in the server's queue; 0 if the lock was never busy */
     struct pawli_map_node waiter_node;
     struct pawli_wait_queue *queue; /* NULL unless it is queued */
     struct pawli_list queue_link;
@@ -102,7 +104,7 @@ struct pawli_redis_hold {
     bool tombstone;
     /* The release only cleans up after a failed acquire, so its result is not reported. */
     bool canceled;
-    int64_t give_up_ns;
+    int64_t give_up_ns;  /* when to stop retrying the release */
     bool in_release_map; /* in store->releases */
     struct pawli_map_node release_node;
     struct pawli_list blocked_acquires; /* requests of acquires that wait for this release */

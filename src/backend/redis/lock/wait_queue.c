@@ -109,8 +109,8 @@ bool pawli_waiter_ensure_entry(struct pawli_redis_hold *hold, const struct pawli
         return false;
     hold->waiter.subscriber = node->subscriber_name;
     hold->waiter.requested_ms = pawli_node_server_us(node, hold->base.started_ns) / 1000;
-    /* Tell the server to skip this waiter from two round trips before its timeout, because a
-     * handoff can take that long. On a slow network, the lock could otherwise go to one waiter
+    /* On a slow network, tell the server to skip this waiter from two round trips before its
+     * timeout, because a handoff can take that long. The lock could otherwise go to one waiter
      * after another just as each gives up, and nobody would get to use it. */
     if (hold->base.deadline_ns != PAWLI_NEVER)
         hold->waiter.deadline_us =
@@ -181,9 +181,9 @@ static void apply_heartbeat(struct pawli_wait_queue *queue, const struct pawli_r
      * dropped the later waiters, which this heartbeat did not ask about. Check them at once. */
     if (code == PAWL_ENOTLOCKED)
         queue->repeat = true;
-    /* After an error or a dropped waiter, make the next heartbeat ask about as many waiters as
-     * possible. A waiter keeps an error until a heartbeat asks about it again, and would report
-     * that error at its timeout although the server works again. */
+    /* After an error or a dropped waiter, make the next heartbeat a full one, which asks about the
+     * first COVERED_MIN waiters or more. A waiter keeps an error until a heartbeat asks about it
+     * again, and would report that error at its timeout although the server works again. */
     if (code == PAWL_ENOTLOCKED || pawli_is_error(code))
         queue->full_heartbeat_due_ns = 0;
     queue->on_heartbeat(waiter->arg, code, waiter, req);
@@ -244,9 +244,10 @@ static const char *heartbeat_name(const struct pawli_redis_hold *first,
 /* Returns how many waiters the next heartbeat covers at most.
  *
  * A hot lock needs a heartbeat for most handoffs, and the server examines each waiter in it. So a
- * full heartbeat is sent at most twice per period. The others cover only the waiters that can have
- * a grant: the first one of a mutex, one for each permit of a semaphore, or all readers. A
- * client that polls adds one more, because it times its next poll by that waiter's position. */
+ * full heartbeat is normally sent at most twice per period. The heartbeats in between cover only
+ * the waiters that can have a grant: the first one of a mutex, one for each permit of a semaphore,
+ * or all readers. A client that polls adds one more, because it times its next poll by that
+ * waiter's position. */
 static size_t heartbeat_size(struct pawli_wait_queue *queue, bool polls)
 {
     const struct pawli_hold *first = &waiter_at(queue->waiters.next)->base;

@@ -47,8 +47,9 @@ void pawli_wait_queue_leave(struct pawli_redis_hold *hold);
 void pawli_wait_queue_send_heartbeat(struct pawli_redis_hold *hold);
 
 /* Names this client's first waiters in the release request of a hold, so that the server can hand
- * them the full lease. A semaphore's release names one waiter per permit, because the first waiters
- * may already be served by other releases that are in flight. */
+ * them the full lease. A semaphore's release names one waiter per permit, up to
+ * PAWLI_SUCCESSORS_MAX, because the first waiters may already be served by other releases that are
+ * in flight. */
 void pawli_wait_queue_name_successors(struct pawli_redis_hold *releasing);
 /* Returns the send time of the heartbeat in flight, or PAWLI_NEVER. */
 int64_t pawli_wait_queue_pending_since_ns(const struct pawli_wait_queue *queue);
@@ -56,7 +57,8 @@ int64_t pawli_wait_queue_pending_since_ns(const struct pawli_wait_queue *queue);
 int pawli_wait_queue_error(const struct pawli_wait_queue *queue);
 
 /* Call when a hold has been granted. If its owner has other waiters for the same lock, they can now
- * re-enter it. The server does not notify them, so this sends a heartbeat that asks about them. */
+ * re-enter it. The server does not notify them, so this sends a heartbeat if one of them is among
+ * the client's first 64 waiters. */
 void pawli_wait_queue_granted(const struct pawli_redis_hold *hold);
 /* Call when a hold is released. A client without Pub/Sub uses the time for which it held the lock
  * to estimate the time between two grants, and so to time its polls. */

@@ -228,8 +228,9 @@ static void format_settings(const struct call *call, char *text, size_t size)
                        call->req->routing.asking ? ",asking" : "", (int)key->prefix_len, key->name);
 }
 
-/* A new token must exceed every token and every server time that this client has seen. This keeps
- * tokens increasing when the server loses its data and its clock steps back. */
+/* Returns the minimum for a new token: above the highest token that this client has recorded for
+ * the locks' hash slots, and above every server time that it has seen. Returns 0 if there is
+ * neither. This keeps tokens increasing when the server loses its data and its clock steps back. */
 static int64_t min_token(const struct call *call)
 {
     int64_t floor = call->times->latest_us;

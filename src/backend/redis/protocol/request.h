@@ -77,9 +77,8 @@ struct pawli_hold_args {
     int64_t max_lifetime_ms; /* counted from the grant; 0: unlimited */
     uint64_t token;
     struct pawli_waiter_args waiter;
-    /* All holds that this client has of the lock with this owner, each as "<hold
-     * id>:<mode>:<re-entry count> ". RECLAIM restores these holds, and a renewal stores their
-     * counts. May be NULL. */
+    /* This client's holds that share the lease, each as "<hold id>:<mode>:<re-entry count> ".
+     * RECLAIM restores these holds, and a renewal stores their counts. May be NULL. */
     const char *holds;
 };
 
@@ -128,18 +127,21 @@ struct pawli_heartbeat_item {
  * it may have lost some. See lua/lib/recovery.lua. */
 struct pawli_recovery {
     int64_t period_ms; /* 0: disabled */
-    /* True if the URL has no recovery_period. The client then adopts the period that it finds on
-     * the server, and does not shorten its leases to fit. */
+    /* True for a redis:// URL without recovery_period. The client then adopts the period that it
+     * finds on the server, up to 30 s, and refuses a longer lease instead of shortening it. */
     bool follows_store;
     char marker[PAWL_NAME_MAX];
 };
 
 /* What the client can prove about a server's time as the primary (its tenure). The topology keeps
- * this up to date, and the node refuses grants outside it, when the server may have been
+ * this up to date, and the node refuses grants outside the tenure, when the server may have been
  * replaced. */
 struct pawli_tenure {
-    int64_t epoch;  /* the sentinels' configuration epoch, or -1 */
-    int64_t age_ms; /* For at least this long, this server has been the only primary in use. */
+    int64_t epoch; /* the sentinels' configuration epoch, or -1 */
+    /* The most time that scripts may deduct from a recovery period. On Sentinel, this server has
+     * been the only primary in use for at least that long. It is 0 for a standalone server, and
+     * INT32_MAX in a cluster, where the scripts check the node's history themselves. */
+    int64_t age_ms;
     /* After the first client has switched to a new primary, other clients may keep using the old
      * one for this long. */
     int64_t margin_ms;
@@ -187,9 +189,9 @@ struct pawli_reply {
      * it is unlimited or not reported. */
     int64_t hard_deadline_ms;
     uint64_t token;
-    int count;
-    int64_t recovery_ms; /* with ENOTREADY: the rest of a recovery period, or 0 */
-    uint64_t ticket;
+    int count;            /* the owner's number of holds on the server */
+    int64_t recovery_ms;  /* with ENOTREADY: the rest of a recovery period, or 0 */
+    uint64_t ticket;      /* the waiter's score in the server's queue */
     bool is_first;        /* the first waiter belongs to this client */
     bool is_unsubscribed; /* HEARTBEAT: the server does not see this client's subscription */
     struct pawli_position position;
@@ -265,7 +267,7 @@ struct pawli_request {
             const char *sibling_id; /* VOTE_REPLACE: the hold id to store instead */
         } vote;
         struct {
-            bool uses_locks;
+            bool uses_locks; /* the client has requested a lock, so it may create a marker */
         } refresh;
         struct {
             const char *const *argv;
@@ -288,7 +290,7 @@ struct pawli_request {
     /* Private to the node and the topology. */
     struct pawli_routing routing;
     struct pawli_pipeline_call call;
-    unsigned resent;
+    unsigned resent; /* why it was sent again: the RESENT_* bits of node.c */
     bool awaits_replicas;
     /* With replica_acks: the offset that the replicas must acknowledge before the reply is
      * delivered. INT64_MAX until it is known. */

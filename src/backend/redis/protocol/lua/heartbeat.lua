@@ -1,5 +1,6 @@
 -- A client reports that it is alive and reads the state of some of its waiters for one lock.
--- Also hands off a lock that has expired, and gives provisional grants their full lease.
+-- Also hands off a lock that has expired, and extends the short grants that a handoff has made to
+-- those waiters to their full lease.
 --
 -- Replies:
 --   {PAWL_OK, now_us, ttl_ms, position, handoff notification,

@@ -20,8 +20,8 @@ if marker then
     end
   end
 end
--- Tokens are at least the server time in us. An offset that is more than a day below that time has
--- no effect, so it is not stored.
+-- Tokens are at least the server time in microseconds. An offset that is more than a day below that
+-- time has no effect, so it is not stored.
 if token_offset + MAX_TOKEN_LEAD > now_us then
   local _, err = raise_counter(counter, token_offset, now_us)
   if err then return {PAWL_ESERVER, now_us, err} end

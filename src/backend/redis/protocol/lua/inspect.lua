@@ -2,7 +2,7 @@
 --
 -- Replies: {PAWL_ENOTLOCKED | PAWL_EWRONGTYPE | PAWL_EVERSION, now_us}
 --          {PAWL_OK, now_us, layout, mode, limit, n_holders, holders, n_waiters, waiters}
--- layout:  'pawl', or the Redis type of another client's lock
+-- layout:  'pawl', or the Redis type of another library's lock
 -- holder:  {owner, holder_info, count, ttl_ms, token, granted_ms, lease_ms, lifetime_ms, revoked}
 --          For another library's lock, only the first four elements are present.
 -- waiter:  {owner, holder_info, mode, requested_ms}
@@ -67,7 +67,7 @@ if redis.call('TYPE', lock).ok == 'string' then
   holders[1] = {redis.call('GETRANGE', lock, 0, max_value - 1), '', 1, record.ttl_ms}
   return {PAWL_OK, now_us, 'string', EXCLUSIVE_MODE, 1, 1, holders, n_waiters, waiters}
 end
--- Only sample another client's hash: reading a large one would block the server.
+-- Only sample another library's hash: reading a large one would block the server.
 local fields = redis.call('HSCAN', lock, '0', 'COUNT', max_listed)[2]
 for i = 1, #fields, 2 do
   if fields[i] ~= 'mode' and #holders < max_listed then

@@ -1,11 +1,11 @@
 -- Restores a holder, with its token and its holds, on a server that may have lost it. Clients send
 -- this instead of a renewal during a recovery period. It is safe because the caller's lease has not
--- ended, and the server grants no new locks until all earlier leases have.
+-- ended, and the server grants no new locks until all earlier leases have ended.
 --
 -- Replies:
 --   {PAWL_OK, now_us, ttl_ms}
 --   {PAWL_ENOTHELD or PAWL_ELOST_REVOKED, now_us}
---   {PAWL_EDEADLINE, now_us}   the local deadline has passed, or the recovery is over
+--   {PAWL_EDEADLINE, now_us}   the caller's lease has ended, or the recovery is over
 --   {PAWL_ENOTREADY, ...}      it is too early; see check_recovery
 --   {PAWL_ESERVER, now_us, message}
 local lock, _, _, tombstones, counter, marker = unpack(KEYS)

@@ -1,5 +1,6 @@
--- Ends a recovery period early if the old primary proves that the failover lost no write. Unlike
--- the lock scripts, this one never starts a recovery.
+-- After a failover, the new primary grants no locks for a recovery period, in case it has lost
+-- some. This script runs on the new primary, and ends that wait if the old primary's INFO output
+-- proves that all its writes were replicated. The script never starts a recovery period.
 --
 -- key is the recovery marker. In a cluster there is no key, and location says where to find the
 -- marker (see lib/marker.lua). witness_info is the old primary's reply to INFO ALL, or '' if the
@@ -7,7 +8,7 @@
 --
 -- Replies:
 --   SWITCHOVER_PROVEN       the recovery has ended, with this proof or an earlier one
---   SWITCHOVER_IMPOSSIBLE   it has ended in another way, or nothing can end it early
+--   SWITCHOVER_IMPOSSIBLE   the recovery has ended in another way, or nothing can end it early
 --   the run id of the old primary, while the proof is missing
 local key, location, witness_info = KEYS[1], ARGV[1], ARGV[2]
 

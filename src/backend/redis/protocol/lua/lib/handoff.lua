@@ -50,8 +50,9 @@ local function live_waiter_at(context, position)
       alive = seen_within(context, entry, subscriber, WAITER_TIMEOUT_US, not polls)
       -- A client without Pub/Sub polls, and cannot be notified of a grant. If its waiter wants an
       -- exclusive lock, leave the lock free until that client's next heartbeat takes it. Readers
-      -- and semaphore holders are granted anyway, and their heartbeat finds the grant. If they were
-      -- not, alternating waiters of two polling clients would enter at only one per heartbeat.
+      -- and semaphore holders are granted anyway, and their heartbeat finds the grant. Otherwise,
+      -- if the readers of two polling clients alternated in the queue, each heartbeat would admit
+      -- only one reader.
       if alive and polls and mode == EXCLUSIVE_MODE then return MUST_WAIT end
       -- A client that has lost its subscription is dead. If the ACL denies PUBSUB, the number of
       -- subscribers is nil, and the waiter is assumed to be alive.
@@ -213,9 +214,9 @@ end
 
 -- Grants a free lock to its first live waiter. Returns NO_WAITER, MUST_WAIT or UNFINISHED.
 --
--- If Redis rejects a write, the result is NO_WAITER and the error is not reported. No new request
--- can overtake the waiter, because Redis rejects its writes in the same way. The waiter gets the
--- error from its own next request.
+-- If Redis rejects a write, the result is NO_WAITER and the error is not reported. A new request
+-- does not overtake the waiter, because an error such as READONLY also stops that request's writes.
+-- The waiter gets the error from its own next request.
 local function hand_off(context)
   local outcome, entry, subscriber, mode, count_field, grant_field, terms, ttl_ms =
     live_waiter_at(context, '0')
@@ -252,7 +253,7 @@ end
 
 -- Returns whether the next waiter in the queue belongs to the calling client. That client must send
 -- a heartbeat when the lock expires, because an expiry triggers no handoff by itself. Waiters of
--- clients with an overdue heartbeat are skipped, since they may be dead by then.
+-- clients with an overdue heartbeat are skipped, since they may be dead when the lock expires.
 local function is_next(context)
   for position = 0, MAX_OVERDUE_WAITERS - 1 do
     local entry = redis.call('ZRANGE', context.queue, position, position)[1]

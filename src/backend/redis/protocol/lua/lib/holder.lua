@@ -44,8 +44,9 @@ local function remove_hold(holder, id)
   return true
 end
 
--- Returns the holder's number of holds, and its re-entry count. The latter can be higher, because
--- re-entries within one client are handles that share a hold.
+-- Returns the number of holds (acquisitions that the server has stored) of a holder, and its
+-- re-entry count. If an owner locks three times in one client, usually only the first call reaches
+-- the server. The result is then 1 and, once a renewal has reported the count, 3.
 local function count_holds(holder)
   local n_holds, n_handles = 0, 0
   for handles in string.gmatch(holder.holds, '%x+:%d:(%d+) ') do

@@ -1,7 +1,8 @@
 -- Reads and writes the recovery marker, the hash by which scripts notice that the server may have
 -- lost locks in a restart, a failover or a flush. recovery.lua then starts a recovery period.
 --
--- The hash, and the Lua table marker that it is read into, have these fields:
+-- The hash, and the Lua table marker that it is read into, have the fields below. Times are in
+-- microseconds unless noted.
 --   replid   the replication ID that the data belongs to. A restart or a promotion changes the ID.
 --   epoch    on Sentinel, the configuration epoch. It reveals a failover even if the sentinels
 --            choose a former primary that has kept its ID. In a cluster, the latest epoch in which
@@ -11,17 +12,17 @@
 --   imports  in a cluster, how often this primary had received keys from other shards
 --   period   the longest recovery_period, and therefore the longest lease, of recent clients
 --   expires  the time by which all leases granted so far will have ended, in ms
---   noticed  when a script last noticed a possible data loss, in us
---   start    when the last recovery started, or will start at the latest, in us
+--   noticed  when a script last noticed a possible data loss
+--   start    when the last recovery started, or will start at the latest
 --   wait     the length of that recovery, in ms; 0 once it is over
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
 --   witness  "<run id> <replication ID>" of the old primary, if it may be able to prove that the
 --            failover lost nothing; otherwise ''
---   saved    when any of the fields above last changed, in us
---   contact  when a cluster's primary last found that it reaches most other primaries, in us
---   pong     the time of the newest pong at the last such check, in us
+--   saved    when any of the fields above last changed
+--   contact  when a cluster's primary last found that it reaches a majority, counting itself
+--   pong     the time of the newest pong at the last such check
 --   earlier_pong  the time of the newest pong that is clearly older: see record_pongs
--- The preStop hook adds the field migrations: see has_finished_migrations.
+-- The Kubernetes preStop hook adds the field migrations: see has_finished_migrations.
 --
 -- A cluster node has no key of its own: resharding can move any key to another node. So the node
 -- keeps copies of its marker under the first MARKER_COPIES hash tags that it serves. The tags are

@@ -1,7 +1,7 @@
 -- The wait queue: a sorted set of holds (see hold.lua). A waiter's score is its ticket, normally
--- the time when it joined, in us. A second sorted set has the time of each waiting client's last
--- heartbeat, in us, under its subscriber name. It also has the time at which a waiter was named as
--- the successor (see handoff.lua), under "@<hold id>".
+-- the time when it joined. A second sorted set has the time of each waiting client's last
+-- heartbeat, under its subscriber name. It also has the time at which a waiter was named as the
+-- successor (see handoff.lua), under "@<hold id>". All scores are in microseconds.
 
 local MAX_WAITERS = 10000
 -- The TTL of the queue's keys. The waiters of a client that has sent no heartbeat for this long are

@@ -3,7 +3,7 @@
 -- The plain form stores one exclusive hold. Both field names contain the hold id, so a client
 -- releases it with HDEL:
 --   <owner>:<hold id>   the re-entry count: the number of handles that share the hold
---   @<hold id>          "<granted us> <token> <terms>"; hold.lua describes the terms
+--   @<hold id>          "<grant time in microseconds> <token> <terms (see hold.lua)>"
 -- The group form (group.lua) stores everything else. save_holder converts a record when it must.
 --
 -- Scripts read both forms into the same table:
@@ -16,8 +16,9 @@
 --   swept_ms, next_sweep_ms   only for a group: the last and the next check for expired holders
 
 local PLAIN_PREFIX = '@'
--- The length of the field name "@<hold id>". A two-field hash with a name of this length is taken
--- for a plain record: a group has at least three fields, and other libraries use no such name.
+-- The length of the field name "@<hold id>". A two-field hash with a field name of this length is
+-- taken for a plain record: a group has at least three fields, and other libraries use no such
+-- name.
 local PLAIN_FIELD_LENGTH = 33
 local PLAIN_GRANT_PATTERN = '^(%d+)%d%d%d (%d+) ' .. TERMS_PATTERN
 -- Extracts the format version, such as "v2", from the value of a lock's "@..." field. It must match
@@ -71,7 +72,7 @@ local function read_plain(record)
   return true
 end
 
--- Returns nil if a hash is another client's lock: one owner with a count, or a Redisson read-write
+-- Returns nil if a hash is another library's lock: one owner with a count, or a Redisson read-write
 -- lock (a mode, and owners with counts). Otherwise returns PAWL_EVERSION or PAWL_EWRONGTYPE.
 local function check_foreign_hash(lock, n_fields)
   local fields = n_fields <= MAX_FOREIGN_FIELDS and redis.call('HGETALL', lock) or

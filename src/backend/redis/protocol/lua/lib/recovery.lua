@@ -4,11 +4,11 @@
 -- A client with recovery_period passes the key of the recovery marker (marker.lua) as a script's
 -- last key. It passes these settings first in ARGV, separated by spaces. They are parsed into the
 -- table client:
---   period    the recovery_period in ms; no lease of this client is longer
---   margin    how long after a failover other clients may still use the old primary, in ms
---   epoch     the sentinels' configuration epoch, or -1
---   age       for how long this server has provably been the only primary in use, in ms
---   location  only in a cluster: where to find the marker. The last key is then a placeholder.
+--   period_ms  the recovery_period; no lease of this client is longer
+--   margin_ms  how long after a failover other clients may still use the old primary
+--   epoch      the sentinels' configuration epoch, or -1
+--   age_ms     the most time that may be deducted from a recovery: see pawli_tenure in request.h
+--   location   only in a cluster: where to find the marker. The last key is then a placeholder.
 
 local function read_info(section)
   local reply = redis.pcall('INFO', section)
@@ -107,8 +107,8 @@ end
 -- now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}.
 --
 -- During a recovery there are four more results: its start, its earliest end, the time from which
--- holders may reclaim their locks (all in us), and a function that sets fields of the recovery
--- marker and returns any error.
+-- holders may reclaim their locks (all in microseconds), and a function that sets fields of the
+-- recovery marker and returns any error.
 local function check_recovery(key, settings, now_us)
   local period_ms, margin_ms, epoch, age_ms, location =
     string.match(settings, '^(%d+) (%d+) (%S+) (%d+) ?(.*)')

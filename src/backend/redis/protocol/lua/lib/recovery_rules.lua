@@ -5,10 +5,11 @@
 -- tests/backends/redis/scripts/test_recovery_rules.py runs the rules on the output of real servers.
 
 local NO_EPOCH = '-1'
+-- The value of marker.start until a majority of the primaries has replied to a new cluster primary.
 local NOT_STARTED = 2 ^ 53
--- How long a cluster primary that is cut off can keep granting locks before it notices. That takes
--- up to half of the default cluster-node-timeout plus 1.5 s (see has_contact). A new primary waits
--- for this time plus the client's failover margin, which together cover it.
+-- A cluster primary that is cut off can keep granting locks for up to 9 s: half of the default
+-- cluster-node-timeout, plus 1.5 s (see has_contact). To outlast that, a new primary waits for this
+-- time plus the client's failover margin of 2 s.
 local CONTACT_LOSS_US = 8000000
 -- After a primary has found that it reaches the majority, scripts skip that check for this long.
 local CONTACT_CHECK_US = 500000
@@ -170,9 +171,10 @@ local function has_kept_running(peers, marker, now_us)
     end
   end
   -- If this node resumes from a pause and is also cut off, the pongs that waited in its sockets
-  -- soon look like ordinary recent ones, except that they all have the same time. So always require
-  -- a second, earlier pong that is still recent. A healthy node with few peers can fail this test,
-  -- so apply it only if the cluster has a replica that could have replaced this node.
+  -- soon look like ordinary recent ones, except that they all have the same time. So require a
+  -- second, earlier pong that is still recent, even right after a successful check. A healthy node
+  -- with few peers can fail this test, so skip it if the cluster has no live replica, and nothing
+  -- can have replaced this node.
   local is_one_batch = now_us - marker.earlier_pong >= PAUSE_US
   if is_one_batch and has_replicas then return false end
   -- In a large cluster, even a running node has many peers that it has not pinged lately, so
@@ -253,9 +255,9 @@ local function has_kept_role(history)
   return not history.has_raised_epoch or history.got_slots
 end
 
--- Returns for how many ms the server has provably lost no data. That time is deducted from a
--- recovery period. Without this, a server that has run for hours would refuse locks for a whole
--- period when pawl first uses it.
+-- Returns for how many ms the server has provably lost no data. On Sentinel and Cluster,
+-- start_recovery deducts that time, up to client.age_ms, from a recovery period. Without this, a
+-- server that has run for hours would refuse locks for a whole period when pawl first uses it.
 local function intact_ms(history)
   return history and has_kept_role(history) and not history.was_erased and history.uptime_ms or 0
 end
@@ -287,7 +289,8 @@ local function start_recovery(marker, client, history, now_us)
   marker.cause = marker.replid and RECOVERY_DATA_LOSS or RECOVERY_NO_MARKER
 end
 
--- Returns when the recovery period of a cluster's new primary starts, in us, or NOT_STARTED.
+-- Returns when the recovery period of a cluster's new primary starts, in microseconds, or
+-- NOT_STARTED.
 --
 -- Until a majority of the primaries has heard of the promotion, they can keep the old primary or
 -- elect a third one, which grants locks until it notices that it is cut off. So the period starts

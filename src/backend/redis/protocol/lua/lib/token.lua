@@ -2,13 +2,13 @@
 
 -- 2^53 - 1, the largest integer that Lua can increment exactly.
 local MAX_TOKEN = 9007199254740991
--- Clients send a minimum for the next token. It is ignored if it is more than a day (in us) ahead
--- of both the server's clock and the counter, so that one wrong clock cannot move every counter
--- into the far future.
+-- Clients send a minimum for the next token. It is ignored if it is more than this many
+-- microseconds (a day) ahead of both the server's clock and the counter, so that one wrong clock
+-- cannot move every counter into the far future.
 local MAX_TOKEN_LEAD = 86400000000
--- The TTL of a token counter, 25 hours. Tokens are at least the server time in us, so they keep
--- increasing without the counter once the clock is past its value. The first grant in each hour
--- renews the TTL, so the clock is at least a day past the counter when it expires.
+-- An unused token counter expires after 25 hours. That is safe because a new token is at least the
+-- server time in microseconds, which by then is a day above the last token. The extra hour is
+-- needed because take_tokens may renew the TTL only once per hour.
 local COUNTER_TTL_MS = 90000000
 local HOUR_US = 3600000000
 
@@ -38,9 +38,9 @@ local function take_tokens(counter, n_tokens, min_token, now_us, now_text)
   -- model: lease/token
   local previous
   if redis.REDIS_VERSION_NUM then
-    -- The fast path for Redis 7: store the current time as the token, and read the old value, in
-    -- one command. That is enough if the old value is lower and from this hour, so that the TTL
-    -- needs no renewal. Otherwise the code below corrects the counter.
+    -- The fast path for Redis 7 and later: store the current time as the token, and read the old
+    -- value, in one command. That is enough if the old value is lower and from this hour, so that
+    -- the TTL needs no renewal. Otherwise the code below corrects the counter.
     local end_text = n_tokens == 1 and now_text or string.format(INTEGER, now_us + n_tokens - 1)
     previous = redis.pcall('SET', counter, end_text, 'KEEPTTL', 'GET') or '0'
     local last = tonumber(previous) or 0
