@@ -105,9 +105,9 @@ public class LockAttribute : Attribute, IActionModelConvention
 
     /// <summary>Defines the order in which an action acquires its locks.</summary>
     /// <remarks>
-    /// Locks that reject duplicate requests come first. If a duplicate first waited for another lock, it could find
-    /// this one free again, and run. The rest are sorted by name template, because two actions that acquired the same
-    /// locks in different orders could deadlock.
+    /// Locks that reject duplicate requests come first. If a duplicate first waited for another lock, the lock that
+    /// should reject it could become free in the meantime. The rest are sorted by name template, so that two actions
+    /// with the same attributes acquire their locks in the same order. With different orders, they could deadlock.
     /// </remarks>
     private bool IsAcquiredBefore(LockAttribute other) =>
         RejectsRepeats != other.RejectsRepeats ? RejectsRepeats : string.CompareOrdinal(SortKey, other.SortKey) < 0;

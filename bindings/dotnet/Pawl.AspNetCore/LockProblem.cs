@@ -24,6 +24,9 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
     private static readonly TimeSpan BusyRetryAfter = TimeSpan.FromSeconds(1), OutageRetryAfter = TimeSpan.FromSeconds(5);
 
     private readonly PawlException error;
+
+    // isRefusal means that the endpoint did not run. isInHook marks the copy that OnRejected receives: executing that
+    // copy sends the problem details instead of calling OnRejected again.
     private bool isRefusal, isInHook;
 
     private LockProblem(PawlException error, int status, string type, string title, string detail) =>
@@ -96,8 +99,8 @@ public sealed class LockProblem : IResult, IStatusCodeHttpResult, IStatusCodeAct
         var locks = httpContext.Features.Get<RequestLockSet>();
         // Mark any loss as reported by this reply. Otherwise writing the reply would throw the loss again.
         locks?.TakeLoss(error);
-        // Clear the pending error reply. A status code page can run the pipeline again, and its result must not be
-        // replaced.
+        // Clear the pending error reply. A status code page can run the pipeline again, and RefusalFilter must not
+        // replace that page with this reply.
         locks?.Refusal = null;
         if (response.HasStarted)
         {

@@ -4,8 +4,8 @@ namespace Pawl.AspNetCore;
 public enum LockScope
 {
     /// <summary>
-    /// The lock is released after the result has been written and all middleware has returned, and thus after any
-    /// commit.
+    /// The lock is released after the result has been written and all middleware has returned. It covers a commit in a
+    /// filter or in middleware, but not in <c>Response.OnCompleted</c> or a scoped service's <c>Dispose</c>.
     /// </summary>
     Request,
 

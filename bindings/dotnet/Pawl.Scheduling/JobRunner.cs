@@ -14,6 +14,7 @@ internal sealed class JobRunner(JobServices services, Schedule schedule) : Backg
     // the job takes longer, its lock is left to expire.
     private static readonly TimeSpan CleanupTimeout = TimeSpan.FromSeconds(1);
 
+    // Cancels a job that is still running at the host's shutdown timeout.
     private readonly CancellationTokenSource abort = new();
 
     // The next occurrence to run. StartAsync sets the first one.

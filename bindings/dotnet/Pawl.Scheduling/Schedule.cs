@@ -82,8 +82,8 @@ internal sealed partial class Schedule
             Reentrant = false,
         };
         // By default, a run may last until the occurrence after the next one. Twice the time to the next occurrence
-        // would be too long for a weekday schedule: a run that hangs on Friday evening would keep the lock until
-        // Wednesday.
+        // would be too long before a gap in the schedule. For a job that runs hourly in office hours, a run that hangs
+        // on Friday evening would keep the lock until about Wednesday night.
         var maxHold = Options.MaxHold ?? Clamp(DueAfter(next) - due, Hour, LongestHold);
         return new(due, next, record, new(Name) { MaxHold = maxHold });
     }

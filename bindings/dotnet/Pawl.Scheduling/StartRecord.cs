@@ -13,6 +13,8 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     // The store and lock name under which to read the record. A decorator of ILockProvider can rename a lock or choose
     // its store, so with a decorator this is null until the result of an acquire reveals them.
     private volatile Location? location = locks is LockProvider store ? new(store, request.ToString()) : null;
+
+    // The lock owner with which this instance wrote the record, to tell its own record from another instance's.
     private volatile string? writtenOwner;
 
     public enum Author { Nobody, ThisInstance, AnotherInstance }

@@ -41,7 +41,9 @@ public interface ILockAdmin
 
     /// <summary>Checks whether the store is configured safely for locks, as <c>pawl doctor</c> does.</summary>
     /// <remarks>It sends about 50 requests to each server, and writes a temporary key.</remarks>
-    /// <param name="production">Also requires TLS and a password, and warns if a safety check cannot run.</param>
+    /// <param name="production">
+    /// Applies stricter rules. For example, warns if TLS or a password is missing, or if a safety check cannot run.
+    /// </param>
     /// <param name="readOnly">Skips the checks that write.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
     /// <returns>The report, even if some checks failed. The method throws if no server can be checked at all.</returns>

@@ -26,7 +26,8 @@ public interface ILockHandle : IDisposable, IAsyncDisposable
     CancellationToken LostToken { get; }
 
     /// <summary>
-    /// Whether the lock is still safely held, so that the work may continue. Does not contact the store.
+    /// Whether the work may continue: the lock is held and has not reached its maximum hold time. Does not contact the
+    /// store, so it can still be true for a lock that was deleted there since the last renewal.
     /// </summary>
     bool IsHeld { get; }
 
@@ -66,7 +67,7 @@ public interface ILockHandle : IDisposable, IAsyncDisposable
     /// <exception cref="ObjectDisposedException">The handle was disposed while it still held the lock.</exception>
     void ThrowIfLost();
 
-    /// <summary>Makes the lock last at least this long from now.</summary>
+    /// <summary>Makes the lock last at least this long from now, but not beyond its maximum hold time.</summary>
     /// <param name="lease">The new lease: 100 ms to 1 hour. Later automatic renewals use the same length.</param>
     /// <exception cref="LockLostException">
     /// The lock is lost or has reached its maximum hold time. The work must stop.

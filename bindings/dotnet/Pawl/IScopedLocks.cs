@@ -12,7 +12,8 @@ namespace Pawl;
 /// <see cref="BindToScope"/> first.
 /// </para>
 /// <para>
-/// pawl checks for a loss before the commit only in an HTTP request's own scope. Everywhere else, call
+/// In an HTTP request's own scope, a loss cancels <c>RequestAborted</c>, and is thrown when the endpoint returns,
+/// before a filter can commit. Pass that token to a commit inside the endpoint. In every other scope, call
 /// <see cref="ThrowIfLost"/> before you commit.
 /// </para>
 /// </remarks>
@@ -42,8 +43,9 @@ public interface IScopedLocks
     /// </summary>
     /// <remarks>
     /// If the scope already holds a name, the name is not acquired again, and keeps the options of its first acquire.
-    /// Parallel calls in one scope run their work one at a time if they share a lock, but nested calls do not wait. Any
-    /// other scope that needs the lock waits until this scope has ended.
+    /// Parallel calls in one scope run their work one at a time if they need the same lock, unless the scope holds it
+    /// as a reader. Nested calls do not wait. Another scope that needs the lock in a conflicting mode waits until this
+    /// scope has ended.
     /// </remarks>
     /// <param name="request">
     /// A lock name, or a <see cref="LockRequest"/> with options or several names. Duplicates count once.

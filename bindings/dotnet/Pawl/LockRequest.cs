@@ -7,7 +7,8 @@ public sealed record LockRequest
 {
     /// <summary>Describes one lock, or several that are acquired together or not at all.</summary>
     /// <param name="names">
-    /// 1 to 256 names of 1 to 512 UTF-8 bytes, without NUL and not starting with "pawl:". Duplicates count once.
+    /// 1 to 256 names of 1 to 512 UTF-8 bytes including the provider's prefix, without NUL and not starting with
+    /// "pawl:". Duplicates count once.
     /// </param>
     public LockRequest(params string[] names)
     {
@@ -43,7 +44,8 @@ public sealed record LockRequest
     /// <summary>The lock stays taken for this long after the grant, even if it is released: up to 30 days.</summary>
     /// <remarks>
     /// Use it to reject duplicate requests. It changes the default wait timeout to zero, because a duplicate that
-    /// waited until the minimum hold time had passed would get the lock and run.
+    /// waited until the minimum hold time had passed would get the lock and run. If the holder crashes instead of
+    /// releasing, the lock ends with its lease.
     /// </remarks>
     public TimeSpan? MinHold { get; init => field = DurationRange.MinHold.Check(value); }
 

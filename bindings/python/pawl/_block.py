@@ -67,7 +67,9 @@ class Block:
     outer: Block | None
     # The web request that keeps the lock after the block has ended, if any.
     _request_scope: RequestScope | None = None
+    # How many cancellations of the task were pending when the block began.
     _earlier_cancels = 0
+    # True once this block has canceled its task because the lock was lost.
     _has_canceled = False
 
     def __init__(self, manager: BlockManager[Any] | None) -> None:

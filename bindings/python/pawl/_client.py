@@ -96,10 +96,10 @@ class Client(native.Unpicklable):
         """Describe a lock, for `with`, `async with` or as a decorator. Nothing is acquired yet.
 
         Args:
-            names: One name, or several to acquire all or none. At most 512 bytes each. For a
-                decorator, a str is a template such as "order:{order_id}", and a function computes
-                one or more names from the call's arguments. Duplicates count once, and there can
-                be 256 different names.
+            names: One name, or several to acquire all or none. At most 512 bytes each, including
+                the client's prefix. For a decorator, a str is a template such as
+                "order:{order_id}", and a function computes one or more names from the call's
+                arguments. Duplicates count once, and there can be 256 different names.
             wait: How long to wait for a busy lock. 0 tries once, and None waits forever. Default:
                 5 seconds, or 0 with min_hold. Every acquire makes one full attempt, so even with
                 a short wait, a call can take 8.5 seconds if the store does not reply.
@@ -187,7 +187,8 @@ class Client(native.Unpicklable):
         The call sends about 50 requests to each server, and writes a temporary key.
 
         Args:
-            production: Also require TLS and a password, and warn if a safety check cannot run.
+            production: Apply stricter rules. For example, warn if TLS or a password is missing, or
+                if a safety check cannot run.
 
         Raises:
             StoreError: No server could be checked.

@@ -121,12 +121,15 @@ class Connection:
         # freeing a handle. Without it, `if lock.try_acquire(): work()` would release the lock
         # before the work.
         self.handles: dict[int, LossListener] = {}
+        # Counts the unsuccessful first tries after which the acquire went on to wait.
+        # Client.stats() subtracts them, so that each acquire counts once.
         self.repeated_tries: collections.Counter[str] = collections.Counter()
         self.on_event = native.EventCallback(self._on_event)
         self._on_log = native.LogCallback(self._log)
         self._on_acquired = native.AcquireCallback(self._complete)
         self._on_released = native.DoneCallback(self._complete)
         self._completions: dict[int, Completion] = {}
+        # Functions that other threads have queued for the dispatch thread.
         self._deferred: collections.deque[Callable[[], object]] = collections.deque()
         self._pid = os.getpid()
         self._closing = self._exiting = self._has_warned = False

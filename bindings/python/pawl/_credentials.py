@@ -56,7 +56,7 @@ def _before_fork() -> None:
     """Wait for running credentials callbacks, and block new ones until fork() has returned.
 
     A callback may hold a mutex, as token caches do. If the process forked at that moment, the mutex
-    would stay locked forever in the child.
+    would stay locked forever in the child. The wait for each callback ends after _FORK_TIMEOUT_S.
     """
     _forking.paused = [
         source

@@ -34,7 +34,7 @@ class LockLost(Error):
 
     Attributes:
         reason: "taken", "expired", "unreachable", "max_hold", "revoked", "released", "closed" (the
-            client) or "fenced" (the database has seen a newer token).
+            client) or "fenced" (the database rejected the holder in Fence or assert_held()).
     """
 
     reason: str = ""

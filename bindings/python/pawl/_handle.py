@@ -63,11 +63,15 @@ class Handle(Hold, BlockManager["Handle"]):
 
     @property
     def held(self) -> bool:
-        """Whether the lock is still safely held. Does not contact the store."""
+        """Whether the lock is held and has not reached its maximum hold time.
+
+        This does not contact the store, so it can still be true for a lock that was deleted there
+        since the last renewal.
+        """
         return not self._losses and native.lock_check(self._pointer) == native.OK
 
     def check(self) -> None:
-        """Raise an exception unless the lock is still safely held. Does not contact the store.
+        """Raise an exception unless `held` is true. Does not contact the store.
 
         Raises:
             LockLost: The lock is lost or released, or its maximum hold time is reached.

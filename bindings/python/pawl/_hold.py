@@ -60,6 +60,7 @@ class Hold:
     _reentered: Sequence[Hold] = ()  # the enclosing holds that this one re-enters
     _cancel_id: ctypes.c_uint64 | None = None
     _failure: Error | None = None
+    # Called at a loss, to cancel the task of an `async with` block.
     _watcher: Callable[[], None] | None = None
 
     def __init__(self, settings: Settings, names: tuple[str, ...], is_sync_block: bool) -> None:
@@ -195,7 +196,8 @@ class Hold:
 
         Return False if the try was skipped or failed, so that the caller must acquire through the
         dispatch thread. Anything that may take long goes that way, including a try on a failing
-        store, because Ctrl-C cannot interrupt a call into libpawl.
+        store, because Ctrl-C cannot interrupt a call into libpawl. A failed try raises instead if
+        the request is invalid or no wait time is left.
         """
         connection, wait_ms = self._connection, options.wait_ms
         must_queue = wait_ms != native.NO_WAIT and not connection.may_try_first
@@ -294,7 +296,7 @@ class Hold:
         self._released = self._release_sent = True
 
     def _start_release(self) -> asyncio.Future[None] | None:
-        """Start the release, and return a future for its end. Return None if it had started."""
+        """Start the release, and return a future for its end, or None if it is already released."""
         if self._released:
             return None
         try:

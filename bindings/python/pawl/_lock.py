@@ -28,11 +28,12 @@ class Lock(BlockManager[Handle]):
 
     Entering a block raises the same exceptions as acquire(). Leaving the block releases the lock,
     and raises LockLost if the lock was lost or reached its maximum hold time, unless another
-    exception is propagating. An `async with` block is canceled as soon as the lock is lost, and
-    raises LockLost too.
+    exception is propagating. An `async with` block is by default canceled as soon as pawl detects
+    the loss, and raises LockLost too.
     """
 
     def __init__(self, names: tuple[Name | NameFunction, ...], settings: Settings) -> None:
+        # True if all names are str, so that an acquire can skip converting them.
         self._are_texts = True
         for name in names:
             if not isinstance(name, str):

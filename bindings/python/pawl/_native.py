@@ -281,9 +281,10 @@ def _finalizer(free: Callable[..., Any]) -> property:
 
 
 class ClientPointer(c_void_p):
-    """A pointer to a native client. Unlike c_void_p, this subclass supports weak references.
+    """A pointer to a native client.
 
-    Closing a connection uses a weak reference to wait until no call is using the client.
+    Closing a connection watches this object through a weak reference, to wait until no call is
+    using the client.
     """
 
 

@@ -11,8 +11,8 @@ namespace Pawl.AspNetCore;
 /// </summary>
 internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncActionFilter, IOrderedFilter, ILockFilter
 {
-    // The order of MVC's ModelStateInvalidFilter. The lock comes right after it, so a request that it rejects takes no
-    // lock.
+    // The order of MVC's ModelStateInvalidFilter. The lock comes right after it, so a request with an invalid model
+    // takes no lock.
     private const int ModelValidationOrder = -2000;
 
     public int Order => ModelValidationOrder + 1;

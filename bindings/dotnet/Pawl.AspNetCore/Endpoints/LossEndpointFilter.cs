@@ -74,8 +74,8 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
             throw new InvalidOperationException($"A filter of '{endpoint.DisplayName}' would not see a lost lock. Call"
                 + " WithLock on the endpoint, after AddEndpointFilter.");
         }
-        // This is the only endpoint filter, so the endpoint is a controller action, which LossActionFilter already
-        // checks.
+        // If the endpoint has no other endpoint filter, it is a controller action. Add nothing then, because
+        // LossActionFilter already checks actions for a lost lock.
         if (endpoint.FilterFactories.Count == 1)
             return next;
         return async call =>

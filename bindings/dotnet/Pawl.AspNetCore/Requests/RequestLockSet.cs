@@ -31,7 +31,13 @@ internal sealed class RequestLockSet : LockSet
     private readonly HttpContext http;
     private readonly RequestCancellation cancellation;
     private volatile LossWatch[] watches = []; // changed under StateLock
+
+    // How many RunAsync calls are running. While there is one, TakeLoss leaves RequestAborted canceled, so that the
+    // filters under the lock cannot commit with that token.
     private int runningLockFilters;
+
+    // inEndpoint is true from BeginEndpoint until the endpoint has ended. needsNewToken is true if a loss has been
+    // reported, but the canceled RequestAborted has not been replaced yet.
     private bool inEndpoint, needsNewToken;
 
     /// <summary>
@@ -198,8 +204,8 @@ internal sealed class RequestLockSet : LockSet
         {
             (watch.SurroundsEndpoint, inEndpoint) = (false, false);
             runningLockFilters--;
-            // Check for a loss again after the application's filters. One of them may already have committed, but the
-            // commit may also be in middleware, and the exception can still prevent that one.
+            // Check for a loss again after the application's filters. That is too late for a commit in a filter, but
+            // the exception can still prevent a commit in middleware.
             var loss = scope == LockScope.Action ? EndWatch(watch, error) : TakeLoss(error);
             if (scope == LockScope.Action)
                 await held.Handle.DisposeAsync();
@@ -241,8 +247,8 @@ internal sealed class RequestLockSet : LockSet
     /// it in place of its own result or exception.
     /// </summary>
     /// <remarks>
-    /// Returns null if there is no such loss, or if <c>cause</c> already is that exception. Outside the endpoint, the
-    /// loss then counts as reported.
+    /// Returns null if there is no such loss, or if <c>cause</c> already is that exception. Unless the endpoint is
+    /// still running, this call marks every loss that it finds as reported.
     /// </remarks>
     public LockLostException? TakeLoss(Exception? cause)
     {
@@ -379,6 +385,8 @@ internal sealed class RequestLockSet : LockSet
         public ILockHandle Handle => held.Handle;
         public bool IsLost => Handle.LostToken.IsCancellationRequested;
         public bool IsReported { get; set; }
+
+        // True while RunAsync is running the application's filters and the endpoint under this lock.
         public bool SurroundsEndpoint { get; set; }
         // The callback by which a loss cancels the token that LinkRequestAborted created, if it created one.
         public CancellationTokenRegistration Link { get; set; }

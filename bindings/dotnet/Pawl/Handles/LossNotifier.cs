@@ -16,6 +16,8 @@ internal static class LossNotifier
     private const int CheckIntervalMs = 4, MaxThreadsPerCheck = 64;
 
     private static readonly ConcurrentQueue<Action> Pending = new();
+
+    // 1 while a supervisor is running, so that Enqueue does not start a second one.
     private static int supervised;
 
     public static void Enqueue(Action cancel)

@@ -2,8 +2,9 @@ namespace Pawl;
 
 /// <summary>The locks that are held until one HTTP request or dependency-injection scope ends. Thread-safe.</summary>
 /// <remarks>
-/// All code of that request or scope can re-enter these locks, one task at a time. Any other scope must wait until this
-/// set has ended. Otherwise it would read data whose changes this scope has not committed yet.
+/// Code for which this set is <see cref="Current"/> can re-enter its exclusive locks, one task at a time. Any other
+/// scope must wait for them until this set has ended. Otherwise it would read data whose changes this scope has not
+/// committed yet.
 /// </remarks>
 /// <param name="requestLocks">The lock set of the HTTP request in which this scope was created, if any.</param>
 internal class LockSet(LockSet? requestLocks)
@@ -16,7 +17,10 @@ internal class LockSet(LockSet? requestLocks)
     private List<(string[] Names, Task Done)>? acquiring;
     private CancellationTokenSource? lostSource;
 
-    /// <summary>The lock set of the request or scope in which the calling code runs, if any.</summary>
+    /// <summary>
+    /// Inside a <c>RunAndHold</c> call, the lock set of that call's scope. Elsewhere, that of the current HTTP request,
+    /// or null outside a request.
+    /// </summary>
     public static LockSet? Current => Ambient.Value;
 
     /// <summary>
