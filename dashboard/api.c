@@ -20,8 +20,8 @@
 #include "support/log.h"
 
 #define REPORT_TTL_MS 60000
-/* After a scan of the store, the next one waits this many times as long as the scan took. So the
- * dashboard keeps the store busy for less than 5 % of the time. */
+/* The pause between two scans of the store is at least this many times as long as a scan (see
+ * update_pause()). While scans take a steady time, they use less than 5 % of the store's time. */
 #define PAUSE_FACTOR 20
 /* The pause between scans depends on the shorter of the last two. After the very first scan, this
  * value stands in for the missing one, and so limits the first pause to 15 s. */
@@ -171,8 +171,7 @@ static void cache_refresh(struct cache *cache)
     }
 }
 
-/* ==== Building JSON. Out of memory, these functions return NULL, and the reply is HTTP 500.
- * ==== */
+/* ==== Building JSON. If memory runs out, the result is NULL and the reply is HTTP 500. ==== */
 
 static json_t *append_or_free(json_t *array, json_t *item)
 {

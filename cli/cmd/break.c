@@ -153,7 +153,8 @@ static int force_release(const struct break_command *b, const struct pawl_owner_
 }
 
 /* Returns true if an open database transaction still keeps @holder's lock from passing on. On
- * PostgreSQL, a transaction that has checked the lock does so until it ends, even after --now. */
+ * PostgreSQL, a transaction that has checked the lock blocks the next holder until the transaction
+ * ends, even after --now. */
 static bool is_kept_by_transaction(const struct break_command *b,
                                    const struct pawl_owner_info *holder)
 {
@@ -212,8 +213,9 @@ static void select_holders(struct break_command *b)
     b->info.holders_len = n;
 }
 
-/* Breaks the selected holders one by one, and returns the worst exit code. Each is identified by
- * its fencing token, so that a holder that gets the lock during this command is not affected. */
+/* Breaks the selected holders one by one, stops after an error, and returns the worst exit code.
+ * Each holder is identified by its fencing token, so that a holder that gets the lock during this
+ * command is not affected. */
 static int break_holders(const struct break_command *b)
 {
     const struct pawl_lock_info *info = &b->info;

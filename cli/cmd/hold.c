@@ -254,9 +254,10 @@ int command_release(int argc, char **argv)
     return code;
 }
 
-/* Keeps the lock until the watched process (--for-pid) exits, and then releases it. If this command
- * gets a terminating signal or the lock is revoked, that process may still be working. The command
- * then exits without releasing, and lets the lease expire. */
+/* Keeps the lock until the watched process (--for-pid) exits or the maximum hold time ends, and
+ * then releases it. If this command gets a terminating signal or the lock is lost or revoked, that
+ * process may still be working. The command then exits without releasing, and lets the lease
+ * expire. */
 static int hold_until_exit(struct hold_command *h, int pid_fd)
 {
     struct pollfd fds[] = { { pid_fd, POLLIN, 0 },

@@ -33,7 +33,7 @@ static int compare_age(const void *a, const void *b)
     return x == y ? info_compare_names(a, b) : x < y ? 1 : -1;
 }
 
-/* Pads @text to @width columns. */
+/* Pads @text to @width columns. With @truncate, longer text is cut and ends with '~'. */
 static const char *format_cell(const char *text, int width, bool truncate)
 {
     if (truncate && (int)text_columns(text) > width)

@@ -238,10 +238,11 @@ static void on_busy_lock_inspected(void *arg, int result, struct pawl_lock_info 
     pawl_lock_info_free(info);
 }
 
-/* Returns true if even an ordinary "busy" result must be verified by looking for the holder. With
- * --min-hold that is safe, because a real holder keeps the lock. Without it, a short job may just
- * have finished on another host, and a retry would run it twice. So "busy" is then verified only
- * after an outage, which can leave unused grants behind. */
+/* Returns true if even an ordinary "busy" result must be verified by looking for the holder. If no
+ * holder is found, the acquire is retried. With --min-hold the retry is safe, because a job that
+ * has run leaves the lock taken. Without --min-hold, a short job may just have finished on another
+ * host, and a retry would run it twice. So "busy" is then verified only after an outage, which can
+ * leave unused grants behind. */
 static bool doubts_competitor(const struct lock_request *request)
 {
     return request->needs_competitor &&

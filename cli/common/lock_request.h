@@ -46,8 +46,11 @@ void lock_args_finish(struct lock_args *args);
 
 enum lock_request_state {
     REQUEST_IDLE,
+    /* Checking whether the enclosing pawl run still holds the lock, so that it can be
+     * re-entered. */
     REQUEST_CHECKING_OWNER,
     REQUEST_WAITING,
+    /* The acquire has failed although no other holder is known, and is retried at recheck_ms. */
     REQUEST_NOT_READY,
     REQUEST_CONFIRMING,
     REQUEST_EXPLAINING /* the lock was busy, and is being inspected to find out who holds it */
@@ -81,8 +84,8 @@ struct lock_request {
     /* After PAWL_EBUSY, a message about what is in the way. NULL if that is just an ordinary
      * holder. */
     const char *busy_reason;
-    /* After PAWL_EBUSY: no ordinary holder was found, and the lock may never become free by
-     * itself. */
+    /* After PAWL_EBUSY: no ordinary holder was found, and the lock may never become free by itself.
+     * The command then fails, even with --on-busy skip. */
     bool is_stuck;
     bool wait_reported;
     bool outage_reported;

@@ -293,9 +293,9 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
     } else if ((field == &common_options.url || field == &common_options.client.prefix) &&
                common_options.config != NULL && !was_given(setting) &&
                strcmp(*(const char **)field, value) != 0) {
-        /* Tell the user that an environment variable overrides the file given with --config. If it
-         * was forgotten on one host, that host uses another store or prefix, and its locks do not
-         * exclude the other hosts. */
+        /* Tell the user that an environment variable overrides the file given with --config. If
+         * such a variable was left set on one host, that host uses another store or prefix, and its
+         * locks do not exclude the other hosts. */
         print_notice(_("%s overrides the config file"),
                      field == &common_options.url ? "PAWL_URL" : "PAWL_PREFIX");
     }

@@ -1,4 +1,4 @@
-/* Escapes untrusted text for terminals and measures its display width. */
+/* UTF-8 decoding, escaping and shell quoting. See printable.h. */
 #include "output/printable.h"
 
 #include <stdbool.h>

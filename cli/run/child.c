@@ -24,8 +24,8 @@
 #include "sys/signals.h"
 
 /* systemd sets these variables to the PID of pawl run, for socket activation and for its watchdog.
- * The job would ignore those features unless the variables have its own PID, so it appends that PID
- * to these strings before exec. */
+ * The job would ignore those features unless the variables have its own PID, so the forked child
+ * appends its PID to these strings before exec. */
 static char pid_settings[][32] = { "LISTEN_PID=", "WATCHDOG_PID=" };
 #define N_PID_SETTINGS (sizeof pid_settings / sizeof pid_settings[0])
 

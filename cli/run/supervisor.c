@@ -364,8 +364,8 @@ static void start_job(struct supervisor *s)
     }
     /* With a terminal, the job joins the frontend's process group, so that job control works. If
      * that group has no ID in this PID namespace, the supervisor has stayed in it and the job
-     * inherits it (-1). Without a terminal, the job gets a new group (0). It would otherwise
-     * receive a signal to pawl's group twice: directly, and forwarded. */
+     * inherits it (-1). Without a terminal, the job gets a new group (0). In pawl's group, the job
+     * would receive a signal to that group twice: directly, and forwarded. */
     job = job_start(s->run, s->lock, time_left_ms(s), group, kill_by_ns);
     if (job < 0) {
         s->code = EXIT_REFUSED;

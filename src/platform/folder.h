@@ -40,8 +40,8 @@ int pawli_folder_check_writable(const char *path);
 
 #define PAWLI_FOLDER_PRIVATE 1
 /* Checks that the folder is on a local file system, and returns 0 if so. Returns PAWL_ENOTSUP if
- * other machines may share the file system, as with NFS. Returns PAWLI_FOLDER_PRIVATE if it seems
- * to be a container's own file system, whose locks other containers would not see. */
+ * other machines may share the file system, as with NFS. Returns PAWLI_FOLDER_PRIVATE if the folder
+ * seems to be on a container's own file system, whose locks other containers would not see. */
 int pawli_folder_check_local(const char *path);
 
 /* ---- Files ---- */
@@ -73,7 +73,8 @@ int pawli_file_write(struct pawli_file file, int64_t offset, const void *data, s
 /* Flushes the file to the disk, and returns once its contents would survive a power failure. */
 int pawli_file_flush(struct pawli_file file);
 
-/* Renames a file within @folder atomically. The file must be closed. */
+/* Renames a file within @folder atomically. The file must be closed. If @new_name exists, POSIX
+ * systems replace it, but Windows fails. */
 int pawli_file_rename(const char *folder, const char *name, const char *new_name);
 /* Deletes a file. Also returns 0 if the file does not exist. */
 int pawli_file_delete(const char *folder, const char *name);

@@ -198,8 +198,8 @@ pawl_fd pawli_socket_duplicate(pawl_fd fd);
 /* ---- Files and environment ---- */
 
 /* Reads from a file until it has a newline, reaches the end, or has @size - 1 bytes, and appends a
- * NUL. The text can continue after the newline. It is not copied to any other buffer, because it
- * may be a password.
+ * NUL. The result may include bytes after the newline. On POSIX systems, reading from a pipe ends
+ * after 30 s. The text is not copied to any other buffer, because it may be a password.
  *
  * Returns 0, PAWL_ESYSTEM for a temporary failure, or PAWL_ESECRET for any other.
  * pawli_last_error() has the cause. */

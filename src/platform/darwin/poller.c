@@ -1,6 +1,5 @@
 /* The poller and wakeups on macOS. The timeout of poll() stops while the machine is suspended, so a
- * timed wait lasts at most 250 ms before the clock is read again. A wakeup, which lets one thread
- * interrupt the poll() of another, is a pipe. */
+ * timed wait lasts at most 250 ms before the clock is read again. A wakeup is a pipe. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdbool.h>

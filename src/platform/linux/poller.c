@@ -1,6 +1,6 @@
 /* The poller and wakeups on Linux. The timeout of poll() stops while the machine is suspended. So a
  * timerfd on CLOCK_BOOTTIME ends the wait instead, and overdue timers fire immediately after a
- * resume. A wakeup, which lets one thread interrupt the poll() of another, is an eventfd. */
+ * resume. A wakeup is an eventfd. */
 #include <errno.h>
 #include <stdbool.h>
 #include <stddef.h>

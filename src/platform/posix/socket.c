@@ -137,8 +137,9 @@ ptrdiff_t pawli_socket_write(pawl_fd fd, const void *data, size_t len)
     return io_result(n);
 }
 
-/* Ends the connection explicitly before closing the descriptor. close() alone would leave it open
- * if a forked child has inherited the socket. */
+/* Ends the connection explicitly before closing the descriptor. close() alone would leave the
+ * connection open if a forked child has inherited the socket. On macOS, a reset still takes effect
+ * only at the last close(). */
 void pawli_socket_close(pawl_fd fd, enum pawli_close_mode mode)
 {
     if (mode == PAWLI_CLOSE_RESET)
@@ -151,8 +152,8 @@ void pawli_socket_close(pawl_fd fd, enum pawli_close_mode mode)
 pawl_fd pawli_socket_duplicate(pawl_fd fd)
 {
 #ifdef SO_NOSIGPIPE
-    /* ZooKeeper's client library does not suppress SIGPIPE on its socket in this way, so do it
-     * here. */
+    /* ZooKeeper's client library does not set SO_NOSIGPIPE. Without it, a write to a closed
+     * connection could kill the process with SIGPIPE. */
     set_option(fd, SOL_SOCKET, SO_NOSIGPIPE, 1);
 #endif
     return fcntl(fd, F_SETFD, FD_CLOEXEC) < 0 ? -1 : fcntl(fd, F_DUPFD_CLOEXEC, 3);

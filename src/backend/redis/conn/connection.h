@@ -142,8 +142,9 @@ struct pawli_conn {
     bool write_blocked;
     bool received_data;
     unsigned n_silent_closes; /* handshakes in a row that the peer closed without a reply */
-    /* State of the single PING that detects a proxy which does not support the handshake's
-     * commands. */
+    /* Chooses the error message for a peer that keeps disconnecting during the handshake. The
+     * client then sends PING first. A peer that replies and still disconnects is an unsupported
+     * proxy, such as twemproxy. A peer that does not reply may be a proxy whose server is down. */
     enum { PAWLI_PING_NONE, PAWLI_PING_SENT, PAWLI_PING_ANSWERED } proxy_test;
     /* The error of the last failed connection attempt. The same error is logged again only at debug
      * level, so an owner can preset this to silence an error that it expects. */

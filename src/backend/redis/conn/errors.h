@@ -16,7 +16,9 @@ enum pawli_redis_error_kind {
     PAWLI_ERROR_TRYAGAIN,
     PAWLI_ERROR_CLUSTERDOWN,
     PAWLI_ERROR_CROSSSLOT,
-    PAWLI_ERROR_UNSENT /* not a reply: the connection failed before the request was sent */
+    /* Not a reply: the request was not sent, for example because the connection was down or the
+     * server was not confirmed as the primary. */
+    PAWLI_ERROR_UNSENT
 };
 
 enum pawli_redis_error_kind pawli_redis_error_kind(const char *text);

@@ -147,10 +147,9 @@ static void send_batch(struct pawli_pipeline *pipeline, struct pawli_list *queue
     send_call(pipeline, first, size);
 }
 
-/* Sends queued calls in the order of priority, as far as the window (the limit on calls in flight)
- * allows. Each higher priority may exceed the window by a further third, so that a renewal need not
- * wait when acquires have filled it. Without @with_batches, stops at the first call that can be
- * batched. */
+/* Sends queued calls in the order of priority, as far as the in-flight window allows. Each higher
+ * priority may exceed the window by a further third, so that a renewal need not wait when acquires
+ * have filled it. Without @with_batches, stops at the first call that can be batched. */
 static void send_queued(struct pawli_pipeline *pipeline, bool with_batches)
 {
     for (size_t priority = 0; priority < PAWLI_PRIORITIES && !pipeline->paused; priority++) {

@@ -82,7 +82,8 @@ struct pawli_pipeline {
     struct pawli_list failed; /* calls whose on_failure is called when failure_timer fires */
     struct pawli_timer failure_timer;
     size_t n_in_flight;
-    /* How many calls of the lowest priority may be in flight; 0 while disconnected. */
+    /* A call of the lowest priority is sent only while fewer calls than this, of any priority, are
+     * in flight. Higher priorities may exceed the limit. 0 while disconnected. */
     size_t window;
     bool paused;
     bool is_near; /* the server is nearby: a round trip on this connection took less than 1 ms */

@@ -94,8 +94,8 @@ void pawli_node_confirm(struct pawli_node *node, struct pawli_instant proof, int
 }
 
 /* The server's run id comes from INFO, or from a script that calls INFO if a proxy refuses the
- * plain command. If neither works, any @run_id matches. That is safe, because without INFO the
- * scripts refuse to work with a recovery period, which is what relies on this check. */
+ * plain command. If neither works, any @run_id matches. That is safe: only the recovery period
+ * relies on this check, and the scripts refuse to use a recovery period without INFO. */
 bool pawli_node_may_be_process(const struct pawli_node *node, const char *run_id)
 {
     const struct pawli_preflight *server = &node->server;
@@ -170,8 +170,8 @@ static const char *find_obstacle(const struct pawli_node *node, const struct paw
 
 /* Handles a request on a node where recovery_period or replica_acks cannot work, as when a sharding
  * proxy has appeared while locks are held. Holders may still renew and release, so that their work
- * can finish. New grants would lack the protection, so for those it returns false: the request must
- * be refused. */
+ * can finish. New grants would lack the protection, so the function returns false for a request
+ * that could make one, and the caller must refuse it. */
 static bool adapt_to_obstacle(const struct pawli_node *node, struct pawli_request *req)
 {
     if (pawli_request_may_grant(req) && req->op != PAWLI_OP_RENEW && req->op != PAWLI_OP_EXTEND)

@@ -72,13 +72,14 @@ struct pawli_node {
     struct pawli_server_clock clock;
     int64_t max_deadline_us; /* the latest deadline of any request sent so far, in server time */
     /* The position in the connection's output (end_offset) of the last release that had to be sent
-     * again. An acquire at a lower position may have run before that release. */
+     * again. An acquire at a lower position may have run before that release and found this
+     * client's own lock busy, so a busy reply to it is retried. */
     uint64_t resent_release_offset;
     /* For each script, the position in the connection's output (end_offset) where its full text was
      * last sent. Requests after that position find the script in the server's cache. */
     uint64_t eval_offsets[PAWLI_OPS];
-    /* Since when the connected server has refused every acquire, for example because it is loading
-     * its data. 0 if it did not refuse the last one. */
+    /* Since when the connected server has refused acquires for a reason that should pass soon, such
+     * as LOADING; otherwise 0. Try-locks stop retrying once such refusals have lasted too long. */
     int64_t refusing_since_ns;
     /* A request has failed with CROSSSLOT. A sharding proxy can require all keys of a request to be
      * in one hash slot, although it does not report cluster mode. */

@@ -205,7 +205,8 @@ static int encode_probe(struct pawli_conn *conn)
 }
 
 /* Returns the error for a server older than Redis 5.0. Such a server replicates a script's text
- * instead of its effects, and so forbids writes after TIME. The lock scripts need both. */
+ * instead of its effects, and so forbids writes after TIME. The lock scripts must read the time and
+ * then write. */
 static int refuse_old_server(struct pawli_conn *conn)
 {
     const struct pawli_preflight *result = conn->steps_arg;

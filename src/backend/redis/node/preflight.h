@@ -1,6 +1,6 @@
 /* The handshake steps that check whether a server is fit to store locks. It must be a primary, its
- * scripts must support what those of Redis 5.0 do, and the user must have the necessary
- * permissions. The checks still work if TIME, ROLE, HELLO or INFO is disabled. */
+ * scripts must be able to write after TIME (as since Redis 5.0), and the user must have the
+ * necessary permissions. The checks still work if TIME, ROLE, HELLO or INFO is disabled. */
 #ifndef PAWLI_REDIS_NODE_PREFLIGHT_H
 #define PAWLI_REDIS_NODE_PREFLIGHT_H
 
@@ -36,6 +36,8 @@ struct pawli_preflight {
     /* The server is to be treated as a node of a Redis Cluster. This is set even if the handshake
      * fails because the server is a replica, which can still provide the slot map. */
     bool cluster;
+    /* PAWL_ENOTPRIMARY if ROLE or HELLO has shown a replica, else 0. The handshake fails with this
+     * error only after INFO has shown whether the server is in a cluster. */
     int role_error;
     /* The error of probe.lua, if the server's time is still unknown. It fails the handshake, unless
      * another shard behind the same proxy reports the time. */

@@ -93,8 +93,10 @@ void pawli_shards_record(struct pawli_shards *shards, size_t probe, const redisR
     shards->servers[shards->n_servers++].probe = probe;
 }
 
-/* Returns which of the two servers (0 or 1) the current probe of the second round must reach. The
- * order has no repeating pattern, so a round-robin load balancer cannot match it. */
+/* Chooses which key to send again while checking that a proxy routes by key. Returns an index into
+ * shards->servers: the key that reached this server before must reach it again. The order is
+ * irregular, because a round-robin load balancer would pass the check if the two keys simply
+ * alternated. */
 static size_t repeated_server(const struct pawli_shards *shards, const struct pawli_conn *conn)
 {
     static const unsigned char order[PAWLI_SHARD_PROBES] = { 0, 0, 1, 0, 1, 1, 1, 0,

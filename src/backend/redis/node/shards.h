@@ -34,17 +34,20 @@ struct pawli_shards {
         char run_id[PAWLI_RUN_ID_SIZE];
         size_t probe; /* number of the first probe that reached this server */
     } servers[2];
-    int64_t time_us;     /* the clock of one of the servers; its range has not been checked */
+    /* The time that one of the servers has reported. Check that it is plausible before using it. */
+    int64_t time_us;
     bool are_standalone; /* the servers are not nodes of a Redis Cluster */
     bool has_refusals;   /* at least one probe got an error reply */
     bool was_refused;    /* the most recent probe got an error reply */
-    size_t n_gaps;       /* how often a failed probe was followed by a successful one */
+    /* How often a failed probe was followed by a successful one. More than once suggests a proxy
+     * with one failed shard among working ones. */
+    size_t n_gaps;
     bool has_redirects;  /* at least one probe got MOVED */
     bool enforces_slots; /* a probe was refused because its keys were in two hash slots */
 };
 
 /* A Lua script that identifies the server on which it runs. Its key only serves to route it. It
- * replies "<run id> <time in us>[ standalone]", or "" if it may not call INFO. */
+ * replies "<run id> <time in microseconds>[ standalone]", or "" if it may not call INFO. */
 extern const char pawli_shard_script[];
 
 /* Writes the key for probe number @probe, and returns its hash slot. However many probes are used,

@@ -24,7 +24,7 @@ struct pawli_switchover {
     void (*on_recovered)(struct pawli_switchover *switchover);
 
     /* True during the first search for the old primary, whose INFO could end the recovery period at
-     * any moment. Even an acquire without a wait timeout keeps retrying during that search. */
+     * any moment. Even a try-lock keeps retrying during that search. */
     bool is_first_search;
 
     const struct pawli_tenure *tenure;

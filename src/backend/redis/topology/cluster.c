@@ -1,8 +1,8 @@
 /* Routes requests to the primaries of a Redis Cluster.
  *
  * This topology also serves redis:// URLs, because only the server can tell whether it belongs to a
- * cluster. Unless it says so, one node gets every key, and primary_watch.c chooses that node's
- * server. A "seed" is a host from the URL.
+ * cluster. Unless the server reports cluster mode, one node gets every key, and primary_watch.c
+ * chooses that node's server. A "seed" is a host from the URL.
  *
  * Within one cluster, safety does not depend on the slot map. A server runs a script only if it has
  * the keys, so an outdated map only costs a redirect. A request is sent again only if it is known
@@ -50,8 +50,8 @@
 #define POLL_MS 1000
 
 #define RETRY_NS (20 * PAWLI_NS_PER_MS)
-/* The most redirects in a row that a request follows. More mean that the nodes still disagree about
- * the slot, so the request is retried after a pause. */
+/* The most redirects in a row that a request follows. Further redirects mean that the nodes still
+ * disagree about the slot, so the request is retried after a pause. */
 #define MAX_HOPS 4
 /* How long a connected node is kept although the slot map gives it no slots. Requests may still be
  * waiting for its replies, or it may be importing its first slot. */
@@ -66,6 +66,7 @@ struct shard {
     bool was_up;
     bool has_slots;  /* the latest slot map assigns slots to this shard */
     bool in_new_map; /* the map being applied assigns it slots; valid only during apply_map() */
+    /* When the shard last had slots or was the target of a redirect. LINGER_NS counts from here. */
     int64_t needed_ns;
 };
 

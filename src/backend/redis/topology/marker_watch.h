@@ -3,7 +3,7 @@
  *
  * Only a running script can start a recovery, trigger the proof that ends it early, or record that
  * it is over. Without this watch, the first acquire after a failover would start the recovery and
- * have to wait for it, even hours later.
+ * might have to wait for all of it, even hours later.
  *
  * So the watch polls INFO replication, and in a cluster also CLUSTER NODES. After any change, it
  * sends lua/refresh.lua repeatedly until the primary grants locks. Runs on the event loop. */

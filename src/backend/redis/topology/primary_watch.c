@@ -59,6 +59,7 @@ struct probe {
     struct pawli_watched_host *host;
     struct pawli_address address;
     struct pawli_conn conn;
+    /* A temporary extra connection to the node's own address, to detect a load balancer. */
     bool is_sample;
     bool open;
     bool pending; /* the probe's first connection attempt has neither read a role nor failed yet */
@@ -479,10 +480,10 @@ static void set_conflict(struct pawli_primary_watch *watch, const struct probe *
         check_own_role(watch);
 }
 
-/* Sets until when the node may grant and renew locks. With two primaries, it may not at all. With a
- * host name and a recovery period, it may only for PROOF_NS after a DNS lookup. Without that limit,
- * a process that was paused while the name moved would get a lock from the old primary before its
- * next lookup.
+/* Sets until when the node may grant and renew locks. While there are two primaries, the node
+ * grants nothing. With a host name and a recovery period, it grants only for PROOF_NS after a DNS
+ * lookup. Without that limit, a process that was paused while the name moved would get a lock from
+ * the old primary before its next lookup.
  * model: trust/lookup */
 static void update_tenure(struct pawli_primary_watch *watch, bool is_connecting)
 {

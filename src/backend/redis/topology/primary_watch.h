@@ -1,8 +1,9 @@
 /* Keeps one node connected to the primary in a deployment without Sentinel or Cluster.
  *
  * The URL can list several hosts, and each host name can have several addresses that change over
- * time. Only the servers' own replies tell which of them is the primary. While two of them say so,
- * the node grants and renews no locks, because each server could grant the same lock.
+ * time. Only the servers' own replies tell which of them is the primary. While two servers report
+ * that they are primaries, the node grants and renews no locks, because each server could grant the
+ * same lock.
  *
  * With a recovery period, the node also grants and renews only if its host name was resolved in the
  * last few seconds, since the name may have moved to a new primary. Runs on the event loop. */

@@ -324,9 +324,10 @@ static void report_lapse(struct service *service)
 /* ---- The sentinels' connections to the primary ----
  *
  * The time for which a server process has been the primary counts toward its recovery period. But
- * the sentinels' replies only prove the time since their last INFO, at most 10 s. A new client's
- * first lock would then wait for a recovery even on a server that has long been idle. CLIENT LIST
- * on the primary proves more: it shows for how long the sentinels have been connected. */
+ * for a long-running server, the sentinels' replies only prove the time since their last INFO, at
+ * most 10 s. A new client's first lock would then wait for a recovery even on a server that has
+ * long been idle. CLIENT LIST on the primary proves more: it shows for how long the sentinels have
+ * been connected. */
 
 static int encode_list_links(struct pawli_pipeline_call *call, struct pawli_buf *out)
 {
@@ -508,7 +509,8 @@ static int read_address(struct pawli_conn *conn, const redisReply *reply)
 }
 
 /* Connects to a sentinel that another one has announced, unless its address is already known. If
- * the table of sentinels is full, it takes the place of a discovered sentinel that is down. */
+ * the table of sentinels is full, the new sentinel takes the place of a discovered sentinel that is
+ * down. */
 static void connect_to_peer(struct service *service, const struct pawli_endpoint *address,
                             const char *id)
 {
@@ -601,9 +603,9 @@ static int read_peers(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-/* Returns true if the next poll should also ask @sentinel for its peers. That begins as soon as any
- * vote is missing, and not only when the majority is lost. While sentinels are replaced one by one,
- * the client must find the new ones before the last old one stops. */
+/* Returns true if the next poll should also ask @sentinel for its peers. The client asks as soon as
+ * any vote is missing, and not only when the majority is lost. While sentinels are replaced one by
+ * one, the client must find the new ones before the last old one stops. */
 static bool needs_peers(const struct sentinel *sentinel)
 {
     const struct service *service = sentinel->service;

@@ -39,7 +39,7 @@
 /* For how long a sentinel's reply confirms the primary, counted from when the poll was sent. */
 #define PAWLI_VOTE_VALID_NS (PAWLI_FAILOVER_MARGIN_MS * PAWLI_NS_PER_MS)
 
-/* A vote: a sentinel's reply to one poll, in which it names the primary. */
+/* One sentinel's view of the primary, from its reply to one poll. */
 struct pawli_vote {
     /* The sentinel's id, so that it counts once even with two addresses. */
     char id[PAWLI_RUN_ID_SIZE];
@@ -50,6 +50,7 @@ struct pawli_vote {
     int64_t process_age_ms;         /* the sentinel has named this run id for at least this long */
     bool is_first_run_id; /* the sentinel has named no other run id since it chose this address */
     struct pawli_instant sent;
+    /* How many sentinels this one knows, including itself and dead ones. */
     int64_t n_sentinels;
     int64_t down_after_ms;
 };
@@ -76,12 +77,15 @@ struct pawli_election {
      * it. Votes without a run id count for this process. */
     char promoted_run_id[PAWLI_RUN_ID_SIZE];
     char run_id[PAWLI_RUN_ID_SIZE]; /* the run id that a majority of sentinels has named last */
-    /* A majority has named run_id at the current address and in the current epoch. */
+    /* True once a majority of sentinels has agreed on which server process (run_id) is the primary.
+     * A new address or epoch clears it, because run_id and `confirmed` then describe the previous
+     * primary. */
     bool has_process;
     /* The send time of the oldest poll in the last majority that named run_id. The client trusts
      * the primary for PAWLI_VOTE_VALID_NS after this time. */
     struct pawli_instant confirmed;
-    /* For how long all sentinels of the last majority had named the address. */
+    /* For how long every sentinel of the last majority had named the primary's address. No more
+     * than this time can count toward the server's recovery period. */
     int64_t address_age_ms;
     int64_t named_since_ns; /* since this time, no majority has named a process other than run_id */
 };
@@ -134,8 +138,8 @@ enum pawli_named_process pawli_election_follow_process(struct pawli_election *el
 /* ---- For how long the current process has been the primary ---- */
 
 /* Uses the age of the sentinels' connections to prove that the current process has been the primary
- * for longer than their votes show. This can raise pawli_election_age_ms(). @clients is that
- * process's reply to CLIENT LIST. */
+ * for longer than their votes show. This can raise pawli_election_age_ms(). @clients is the
+ * primary's reply to CLIENT LIST. */
 void pawli_election_apply_links(struct pawli_election *election, const char *clients,
                                 struct pawli_instant now);
 /* Returns for how long no majority of sentinels has named a primary other than the current process.

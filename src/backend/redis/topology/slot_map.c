@@ -212,8 +212,8 @@ static int check_slots(struct pawli_conn *conn, const redisReply *reply)
 
 /* Returns true if two slot maps share enough node ids to be from the same cluster. Two ids are
  * needed, because a removed node keeps its id and can join another cluster. With fewer than three
- * primaries, one is enough, since no more may be left. If @known has no ids, as from some proxies,
- * any map matches. */
+ * primaries, one id is enough, because replacing a node of such a small cluster may leave only one
+ * known id. If @known has no ids, as from some proxies, any map matches. */
 static bool is_same_cluster(const struct pawli_slot_map *known, const struct pawli_slot_map *other)
 {
     size_t n_needed = known->n_primaries >= 3 ? 2 : 1;
@@ -487,8 +487,8 @@ static struct pawli_slot_map *choose_first_map(struct pawli_slot_reader *reader)
 
 /* Returns the slot map of a rebuilt cluster once most hosts of the URL have reported it for a whole
  * recovery period, and NULL until then (rule 3 in slot_map.h). The wait lets the leases of the old
- * cluster expire. The new cluster's own recovery does not ensure that, because it may have ended
- * long ago.
+ * cluster expire. The new cluster's own recovery period is no substitute, because that period may
+ * have ended long ago.
  * model: trust/rebuilt */
 static struct pawli_slot_map *choose_rebuilt_map(struct pawli_slot_reader *reader)
 {

@@ -61,15 +61,16 @@ struct pawli_slot_reader {
      * the nodes should be given more time. */
     bool is_slow;
     /* Since when a majority of the URL's hosts has been in a different cluster than `map`, or 0.
-     * While it is set, the owner must drop its connections to the old cluster. */
+     * While it is set, the owner must drop its connections to the old cluster, whose locks would
+     * not exclude the clients of the new one. */
     int64_t replaced_ns;
 
     struct pawli_conn_config *config;
     struct pawli_list lookups;
     /* The latest map from each host of the URL, for as long as it has not been accepted. */
     struct pawli_slot_map offers[PAWLI_URL_ENDPOINTS_MAX];
-    /* How long to wait for the URL's other hosts to contradict the first map that has arrived.
-     * After this time, the map is accepted without a majority. 0 until a map has arrived. */
+    /* Until when the URL's other hosts can contradict the first map that has arrived. If none has
+     * done so by then, the map is accepted without a majority. 0 until that wait begins. */
     int64_t offers_due_ns;
     struct pawli_timer timer;
     int64_t started_ns; /* when the reader last began to ask a node for the map */
