@@ -341,12 +341,14 @@ struct pawl_client_options {
      * a third of the shortest lease, so that a renewal without a reply can be retried before the
      * lease ends.
      *
-     * The default is 4500. While all leases that the client holds are below 9000, the default drops
-     * to half of the longest lease, but not below 1000. */
+     * The default is 4500. If the client renews only leases below 9000, the default drops to half
+     * of the longest lease, but not below 1000 or two round trips. After a longer lease has ended,
+     * the timeout drops again only once the client holds a single lock. */
     int64_t command_timeout_ms;
     /* How long a release waits for the store's confirmation. Up to 60000, or PAWL_NO_WAIT. Default
      * 4500, or command_timeout_ms if that is longer. With the default, or a value up to 5000, a
-     * release stops waiting once the store is known to have been down for 1 s. */
+     * release stops waiting once the store is known to have been down for 1 s, unless the lock's
+     * minimum hold time is longer than its lease. */
     int64_t release_timeout_ms;
 
     /* The next four members apply to every acquire that leaves the member of the same name in
@@ -377,14 +379,15 @@ int pawl_client_open(const char *url, const struct pawl_client_options *opts,
                      struct pawl_client **ret_client);
 
 /* Flag for pawl_url_redact(): remove the passwords and copy the rest unchanged, so that the URL can
- * be passed to another process. Do not log the result. It keeps the user name, and the word in
- * redis://word@host, for example, may have been meant as a password. */
+ * be passed to another process. Do not log the result. It keeps the user name, which may be a
+ * password that lacks its colon, as in redis://secret@host. */
 #define PAWL_REDACT_REMOVE 0x1u
 
 /**
  * Format a store URL without its secrets, for logs and messages.
  *
- * Passwords become "***". Text that does not parse is never copied: it becomes "(invalid URL)".
+ * Passwords become "***", and most parameters are left out. Text that does not parse is never
+ * copied: it becomes "(invalid URL)".
  *
  * @param flags    0 or PAWL_REDACT_REMOVE.
  * @param[out] buf Receives a string, truncated to fit. Must not overlap url.
@@ -408,7 +411,8 @@ int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 /* Capability: waiters get the lock in order of arrival, as long as each client has at most
  * PAWL_FIFO_WAITERS of them. With more, the order holds only among the waiters of one client, and
  * the lock alternates between the clients. While waiters keep timing out or being canceled, newer
- * waiters can overtake older ones, but no waiter starves. See docs/overload.md. */
+ * waiters can overtake older ones, but no waiter starves. A store without this capability (Redlock)
+ * promises no order. See docs/overload.md. */
 #define PAWL_CAP_FIFO 0x001u
 #define PAWL_CAP_SHARED 0x002u       /* The store supports PAWL_MODE_SHARED. */
 #define PAWL_CAP_SEMAPHORE 0x004u    /* The store supports PAWL_MODE_SEMAPHORE. */
@@ -424,7 +428,8 @@ int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
 /**
  * Get the optional features that the client's store supports.
  *
- * A call that needs a missing feature returns PAWL_ENOTSUP.
+ * A call that needs a missing feature returns PAWL_ENOTSUP. PAWL_CAP_FIFO, PAWL_CAP_SHARED_OWNER
+ * and PAWL_CAP_FAST_TRY only describe how the store behaves: no call is refused for lack of them.
  *
  * @return A set of PAWL_CAP_* bits. It depends only on the URL and the client options.
  * @note Thread-safe.
@@ -436,7 +441,7 @@ unsigned pawl_client_capabilities(const struct pawl_client *client);
  *
  * The call waits for as long as the store keeps confirming releases, and gives up when
  * release_timeout_ms passes without a confirmation. With the default timeout, it waits only 1.8 s
- * for a store that is known to be down.
+ * for a store that is known to be down, unless a lock's minimum hold time is longer than its lease.
  *
  * Pending acquires end with PAWL_ECLOSED, and completion callbacks that have not been dispatched
  * run inside this call. Lock handles still need pawl_lock_free(); until then they report
@@ -503,7 +508,8 @@ int pawl_client_wake(struct pawl_client *client);
  *
  * An owner is the identity that holds a lock. Create one per request and pass it down the call
  * chain. An owner that holds a lock can acquire it again from any thread, which is called re-entry.
- * The lock becomes free when the owner has released it as often as it has acquired it.
+ * Re-entry through another client needs PAWL_CAP_SHARED_OWNER. The lock becomes free when the owner
+ * has released it as often as it has acquired it.
  */
 
 /* Maximum length of the result of pawl_owner_text(), without the NUL. */
@@ -563,7 +569,8 @@ void pawl_owner_free(struct pawl_owner *owner);
  */
 
 /* What can happen to a held lock, as reported to its event callback. AT_RISK and RECOVERED can
- * alternate. EXPIRING and LOST each occur at most once, and EXPIRING never follows LOST. */
+ * alternate. EXPIRING and LOST each occur at most once, and EXPIRING never follows LOST. If a lock
+ * recovers before its callback has received AT_RISK, neither event is delivered. */
 enum pawl_event {
     PAWL_EVENT_AT_RISK,   /* Renewals fail and the lease ends soon. The result is the error. */
     PAWL_EVENT_RECOVERED, /* A renewal succeeded after AT_RISK. The result is PAWL_OK. */
@@ -577,14 +584,17 @@ enum pawl_event {
  * Signals are blocked on that thread: unblock them in a child process before exec. */
 typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event event, int result);
 
-/* Lock flag: disable automatic renewal (the watchdog). The lock expires when its lease ends. */
+/* Lock flag: disable automatic renewal (the watchdog). The lock expires when its lease ends.
+ * Because no renewal checks the lock, pawl_lock_check() may not notice that the store has lost
+ * it. */
 #define PAWL_NO_RENEW 1u
 /* Every valid lock flag. */
 #define PAWL_LOCK_FLAGS_ALL PAWL_NO_RENEW
 
 /* How many owners can hold a lock at once. In every mode, each owner that holds the lock has its
- * own lease and fencing token, and all waiters share one FIFO queue. An owner that acquires the
- * lock again never waits, keeps its token and uses no further permit of a semaphore.
+ * own lease and fencing token. With PAWL_CAP_FIFO, the waiters of all modes share one queue, in the
+ * order that the capability describes. A re-entry does not wait for other owners, keeps the token
+ * and uses no further permit of a semaphore.
  *
  * To downgrade, the exclusive holder acquires the lock again in shared mode, and then releases its
  * exclusive holds. An upgrade from shared to exclusive fails with PAWL_EUPGRADE.
@@ -606,7 +616,9 @@ struct pawl_lock_options {
      * which then waits even if the same thread already holds the lock. */
     const struct pawl_owner *owner;
     /* The lease: how long the store keeps the lock without a renewal, for example after a crash.
-     * PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS. The watchdog renews it every lease_ms / 3. */
+     * PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS. The watchdog renews it every lease_ms / 3. A lease
+     * above the URL's recovery_period is shortened to that period, or with PAWL_NO_RENEW is refused
+     * with PAWL_ERANGE. */
     int64_t lease_ms;
     /* How long to wait for a busy lock: up to PAWL_WAIT_MAX_MS, PAWL_NO_WAIT to try once, or
      * PAWL_FOREVER.
@@ -642,8 +654,8 @@ struct pawl_lock_options {
  * Temporary errors are retried until the wait timeout. If the store is still failing then, the call
  * returns that error: an outage is never reported as a busy lock.
  *
- * A long wait does not use up the lease. The lease counts from when pawl sent the request by which
- * the store granted or confirmed the lock.
+ * A long wait does not use up the lease. pawl counts the lease from when it sent a recent request
+ * for the lock, so a new handle has somewhat less than the full lease left.
  *
  * @param name          Lock name: 1 to PAWL_NAME_MAX bytes with the client's prefix, not starting
  *                      with "pawl:". Copied.
@@ -799,8 +811,9 @@ pawl_fd pawl_lock_fd(struct pawl_lock *lock);
 /**
  * Make the lock last at least lease_ms from now.
  *
- * The call never moves the expiry earlier, and never past the maximum hold time. After an error the
- * previous deadline is still valid.
+ * The call never moves the expiry earlier, and never extends the lock past the maximum hold time
+ * and its grace period. The URL's recovery_period limits lease_ms as it does for an acquire. After
+ * an error the previous deadline is still valid.
  *
  * @param lease_ms PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS; 0 for the client's default. Later
  *                 renewals use it.
@@ -929,10 +942,10 @@ int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_c
 /**
  * Acquire several locks as one handle: all of them within one wait timeout, or none.
  *
- * If a name is busy, the call waits for that name and releases the names that it already has, so
- * that it does not block their other users. Only after several failed rounds does it take the names
- * in sorted order and keep them. Multi-key acquires cannot deadlock each other, but are not served
- * in order of arrival.
+ * If a name is busy, the call waits for that name and within 0.5 s releases the names that it
+ * already has, so that it does not block their other users. Only after several failed rounds does
+ * it take the names in sorted order and keep them. Multi-key acquires cannot deadlock each other,
+ * but are not served in order of arrival.
  *
  * Each lock's maximum hold time counts from its own grant. If one lock is lost, the whole handle
  * reports the loss, but the other locks stay held until the handle is released. Before the call

@@ -317,7 +317,7 @@ struct pawl_stats {
     uint64_t busy;             /* Acquires that returned PAWL_EBUSY. */
     uint64_t canceled;         /* Acquires that were canceled. */
     uint64_t failed;           /* Acquires that returned an error. */
-    uint64_t releases;         /* Locks released. */
+    uint64_t releases;         /* Holds released, including re-entries. */
     uint64_t renewals;         /* Successful renewals, counted per lock. */
     uint64_t late_renewals;    /* Renewals that succeeded after more than half of the lease. */
     uint64_t failed_renewals;  /* Renewal attempts that failed. */

@@ -441,7 +441,7 @@ pawl_fd pawl_lock_fd(struct pawl_lock *lock)
         return existing.fd;
     }
     /* The lock may have been lost or begun to expire, or the client closed, before the descriptor
-     * existed. Nobody else would signal it for that. */
+     * existed. The loop could not signal the descriptor then, so signal it here. */
     for (size_t i = 0; i < lock->n_parts; i++) {
         if (lock->parts[i]->lease->lost != 0 || lock->parts[i]->lease->expiring ||
             lock->client->closed)

@@ -71,8 +71,9 @@ struct pawli_store_env {
     void (*login_progress)(void *arg, int64_t began_ns);
     /* The backend calls this after a failover or a jump of the store's clock, to have all leases
      * renewed at once. If the locks may have ended early, `doubt` is a static text with the reason,
-     * and they report PAWL_EUNCONFIRMED until they are renewed. `doubt` is NULL if the locks are
-     * safe because the server is in a recovery period, in which it grants no new locks. */
+     * and locks with automatic renewal report PAWL_EUNCONFIRMED until they are renewed. `doubt` is
+     * NULL if recovery_period protects the locks until their deadlines. clock_step_ms is how far
+     * the store's clock has moved forward, or 0. */
     void (*revalidate)(void *arg, const char *doubt, int64_t clock_step_ms);
     void (*log)(void *arg, enum pawl_log_level level, const char *line);
     void *arg;
@@ -233,8 +234,8 @@ struct pawli_backend {
     int (*open)(struct pawli_url *url, const struct pawli_store_env *env,
                 struct pawli_store **ret_store);
     /* Optional. Starts connecting. From then on the store reconnects by itself. The engine delays
-     * this call while it fetches the first password, so other operations, such as acquire, can be
-     * called before it. */
+     * this call while it fetches the first password, so acquire and other operations can be called
+     * before start. */
     void (*start)(struct pawli_store *store);
     /* Optional. Sends the requests that the backend has batched. Called at the end of every loop
      * iteration. */

@@ -45,7 +45,7 @@ struct pawli_credentials {
     bool fetching;
     int64_t fetched_ns;
     struct pawli_thread thread;
-    /* The result of a fetch; only the helper thread uses it meanwhile. */
+    /* The newly fetched password. While `fetching` is set, only the helper thread may use it. */
     struct pawl_credentials next;
     struct pawli_task fetch_done;
 };

@@ -13,6 +13,8 @@
 #include "util/invariant.h"
 #include "util/random.h"
 
+/* If the store confirms only part of a lease, the next renewal is moved forward, but not if it
+ * would then be due within this time. Otherwise renewals could repeat in a tight loop. */
 #define MIN_INTERVAL_NS (20 * PAWLI_NS_PER_MS)
 
 #define TO(state) (1u << (PAWLI_LEASE_##state))

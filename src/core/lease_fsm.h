@@ -87,6 +87,7 @@ struct pawli_lease_fsm {
      * outdated, so send another one right after it. */
     bool revalidate;
     bool at_risk;
+    /* The error of the last renewal, or 0 if the store has confirmed the lease since. */
     int last_failure;
     struct pawli_backoff backoff;
 };

@@ -22,15 +22,19 @@
 /* Replaces KEEP_ROUND_TRIPS if the client has no other waiter for the names. It is just enough for
  * a competing multi-key acquire to notice the conflict and release the name that this one needs. */
 #define LONE_KEEP_ROUND_TRIPS 4
-/* A busy name counts as hot if it has this many more waiters than any name that sorts before it. */
+/* If a busy name has at least this many more waiters than each name that sorts before it, the
+ * acquire releases those earlier names at once. */
 #define CROWD_EXTRA_WAITERS 3
 /* The time that two multi-key acquires need to resolve a conflict is RESOLVE_NS plus
  * RESOLVE_ROUND_TRIPS round trips. One finds a name busy and releases its own names, and the other
  * receives them. The values allow for a heavily loaded machine. */
 #define RESOLVE_NS (40 * PAWLI_NS_PER_MS)
 #define RESOLVE_ROUND_TRIPS 16
+/* If a request gets no reply, an acquire releases its other names after SILENT_ROUND_TRIPS round
+ * trips plus LONG_STALL_NS. On a sharded store, PAWLI_STALLED_NS replaces LONG_STALL_NS. */
 #define SILENT_ROUND_TRIPS 4
 #define LONG_STALL_NS (3000 * PAWLI_NS_PER_MS)
+/* An acquire waits at least this many times before it falls back to sorted order. */
 #define STARVING_ROUNDS_MIN 4
 
 /* Bit masks of enum pawli_name_state, for testing a name against several states at once. */

@@ -20,8 +20,8 @@
 void pawli_overload_record_give_up(struct pawli_overload *overload, int64_t now_ns, int64_t age_ns,
                                    int64_t first_age_ns)
 {
-    /* Ignore a waiter that gives up much younger than the oldest one. It was not near the front of
-     * the queue, so the lock was not about to be passed to it in vain. */
+    /* Ignore a waiter that gives up after less than 80 % of the oldest waiter's time in the queue.
+     * It was not near the front, so no grant was about to be wasted on it. */
     if (age_ns < first_age_ns - first_age_ns / 5)
         return;
     overload->give_up_age_ns = age_ns;

@@ -27,25 +27,26 @@
 #include "util/map.h"
 #include "util/timers.h"
 
-/* The most acquires of one name that may await their first reply at once. It matters for readers
- * and for a semaphore with free permits, which do not block each other and so may exceed
- * PAWL_FIFO_WAITERS. */
+/* Limits a burst of requests for one shared lock or semaphore. Many such acquires can succeed
+ * together, so a client sends more than PAWL_FIFO_WAITERS of them. It stops when this many have
+ * been neither granted nor told to wait. */
 #define UNDECIDED_MAX 256
 /* The most readers of one name that a client queues in the store. The limit is high because
  * consecutive readers get the lock together. With a low limit, only a few readers would get in
  * between two grants to another client's writers. */
 #define READERS_MAX 1024
-/* How long a reply that showed the lock as held stays valid, in addition to two round trips. A
- * waiter that times out inside the client reports PAWL_EBUSY if there is such a recent reply.
- * Waiters in the store use the same limit. */
+/* Decides whether a waiter that times out inside the client reports "busy" or an error. If the
+ * store last showed the lock as held within this time plus two round trips, the result can be
+ * PAWL_EBUSY. After a longer silence, the store may be down. */
 #define BUSY_TRUSTED_NS (PAWLI_PROBE_NS + PAWLI_STALLED_NS)
 
-/* Times between probes. A probe is one query for the lock's holders, on behalf of all waiters
- * inside the client. It distinguishes a busy lock from an outage, and finds the waiters whose owner
- * holds the lock through another client. */
+/* The normal time between two queries for a lock's holders (probes). */
 #define PROBE_INTERVAL_NS (300 * PAWLI_NS_PER_MS)
+/* The shortest time between probes, as when a waiter is past its timeout and needs a reply. */
 #define PROBE_INTERVAL_URGENT_NS (10 * PAWLI_NS_PER_MS)
+/* The time between probes that only check whether a waiter's owner has become a holder. */
 #define PROBE_INTERVAL_IDLE_NS (2000 * PAWLI_NS_PER_MS)
+/* After this many probes that did not show the lock as busy, the urgent interval is not used. */
 #define INCONCLUSIVE_MAX 8
 
 /* This client's pending acquires of one name. */
@@ -59,6 +60,7 @@ struct pawli_local_queue {
 
     struct pawli_list admitted; /* waiters that were allowed to go to the store */
     int n_admitted;
+    /* How many admitted waiters the store has told that the lock is busy. */
     int n_blocked;
     /* The store has reported the lock as busy. Cleared by a grant while no waiter is blocked. */
     bool is_contended;
@@ -326,8 +328,8 @@ static bool is_reentry_ruled_out(const struct pawli_admission *waiter)
 }
 
 /* Returns whether the lock is known to have been unavailable to this waiter. Either the store told
- * the waiter so, or the lock was seen busy after the waiter arrived and the waiter is no
- * re-entry. */
+ * the waiter so, or the lock was seen busy after the waiter arrived and the waiter's owner is not a
+ * holder. */
 static bool found_busy(const struct pawli_admission *waiter)
 {
     return waiter->is_blocked ||

@@ -54,8 +54,8 @@ struct pawli_admission {
     bool is_blocked;    /* the store has replied to this waiter that the lock is busy */
 };
 
-/* Returns whether the client already has its limit of waiters for this lock in the store, so that a
- * new acquire has to wait inside the client. */
+/* Returns whether a new acquire has to wait inside the client: either the client has its limit of
+ * waiters for this lock in the store, or earlier acquires still wait inside the client. */
 bool pawli_admission_is_full(struct pawl_client *client, const struct pawli_hold *hold);
 
 /* Returns how many of this client's acquires are known to wait for @name, inside the client or in
@@ -75,8 +75,8 @@ void pawli_admission_set_blocked(struct pawli_admission *waiter);
 
 /* Returns whether the backend's error for this waiter should be reported as PAWL_EBUSY. A waiter
  * that waited inside the client may send its request too shortly before its timeout to get a reply.
- * That is no outage if the replies to the client's other waiters show that the lock is just
- * busy. */
+ * The missing reply is not an outage if the replies to the client's other waiters show that the
+ * lock is just busy. */
 bool pawli_admission_timed_out_busy(const struct pawli_admission *waiter);
 
 /* Removes the waiter without counting it for overload detection, as when a multi-key acquire gives

@@ -108,7 +108,8 @@ struct pawl_client {
     struct pawli_stats stats;
     atomic_bool closed; /* pawl_client_close() was called */
     atomic_bool ended;  /* the engine thread has exited */
-    /* Once `ended` is set, any thread may run the loop under this mutex. */
+    /* After the engine thread has exited, a thread that posts a task, as in pawl_lock_free(), runs
+     * the loop itself under this mutex. */
     struct pawli_mutex ended_mutex;
     struct pawli_operation close_op;
     bool detach_at_close; /* closing leaves held locks to expire instead of releasing them */

@@ -754,9 +754,9 @@ static bool apply_outage(struct pawli_part *part, const struct pawli_outage *out
 /* ---- Requesting one name ---- */
 
 /* Returns whether this acquire must wait inside the client, because the client has its limit of
- * waiters for the name in the store. A try and a re-entry never do. Neither does a multi-key
- * acquire that keeps its other names while it waits, because it would block those names for
- * longer. */
+ * waiters for the name in the store. A try never does, nor does an owner that holds the lock in
+ * this client. Neither does a multi-key acquire that keeps its other names while it waits, because
+ * it would block those names for longer. */
 static bool must_defer(const struct pawli_part *part)
 {
     if (part->hold.try_once || part->admission.state == PAWLI_ADMISSION_ADMITTED ||

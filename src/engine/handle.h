@@ -21,7 +21,8 @@
 struct pawl_lock {
     atomic_uint refs;
     struct pawl_client *client;
-    /* Set once; only the thread that sets it starts release_op. */
+    /* The release or detach has begun. Only the thread that sets this flag starts release_op, so a
+     * handle cannot be released twice. */
     atomic_bool released;
     _Atomic struct pawli_wakeup wakeup; /* the descriptor of pawl_lock_fd(), or PAWLI_NO_WAKEUP */
     struct pawli_events events;

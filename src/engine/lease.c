@@ -31,12 +31,15 @@
 #include "util/random.h"
 #include "util/timers.h"
 
+/* To form batches, a renewal is delayed by up to 1/100 of the lease, but at most 100 ms. On a store
+ * with costly renewals, the delay is up to 1/30 of the lease. */
 #define RENEWAL_GRID_DIVISOR 100
 #define RENEWAL_GRID_MAX_NS (100 * PAWLI_NS_PER_MS)
 #define COSTLY_RENEWAL_GRID_DIVISOR 30
 /* How long after a local re-entry a renewal updates the re-entry count in the store. A re-entry
  * that is released sooner costs no request. */
 #define COUNT_DELAY_MS 50
+/* Short leases never lower the default command timeout below this value. */
 #define ADAPTED_TIMEOUT_MIN_MS 1000
 #define DURATION_TEXT_LEN 24
 #define FROZEN "this machine was frozen, or its clock has jumped"
@@ -139,7 +142,7 @@ static void notify_parts(struct pawli_lease *lease, enum pawl_event event, int r
 }
 
 /* Marks the lease as lost, and returns the reason. If any thread has already recorded a reason,
- * that one stays and is returned, so that all callers see the same. */
+ * the earlier reason is kept and returned, so that all callers see the same reason. */
 static int record_loss(struct pawli_lease *lease, int reason)
 {
     int recorded = 0;
@@ -287,7 +290,8 @@ static int64_t align_renewal_ns(const struct pawli_lease *lease, int64_t wake_ns
  * connection. Replies that take over half of the lease could not keep the lock anyway.
  *
  * With several leases the longest one decides, because on a slow store a needless reconnect could
- * lose that lock. */
+ * lose that lock. After that lease has ended, the timeout drops only once a single lease is
+ * left. */
 static void adapt_command_timeout(const struct pawli_lease *lease)
 {
     struct pawl_client *client = lease->client;
@@ -736,8 +740,8 @@ static void on_extended(struct pawli_renewal *renewal, int result, int64_t sent_
         apply_extension(part->lease, sent_ns, ttl_ms);
         result = atomic_load(&part->lease->expiring) ? PAWL_EXPIRING : 0;
     } else if (result == PAWL_ELOST_TAKEN && pawli_list_empty(&renewal->hold->link)) {
-        /* The handle was released while the extend was in flight, so the missing lock is no
-         * loss. */
+        /* The handle was released while the extend was in flight, so do not report the missing lock
+         * as lost. */
         result = PAWL_ENOTHELD;
     } else if (pawl_is_lost(result) && part->stored->state == PAWLI_HOLD_GRANTED) {
         pawli_lease_lose(part, result);

@@ -113,9 +113,12 @@ struct pawli_lease {
     atomic_bool expiring;
     atomic_bool failing; /* the last renewal failed or has no reply yet */
     atomic_bool auto_renew;
-    /* Why the lock may have ended early, such as a clock jump, or NULL. pawl_lock_check() returns
-     * PAWL_EUNCONFIRMED with this text until a renewal succeeds. */
+    /* Why the lock may have ended early, such as a clock jump, or NULL. If the lease is being
+     * renewed, pawl_lock_check() returns PAWL_EUNCONFIRMED with this text until a renewal
+     * succeeds. */
     _Atomic(const char *) doubt;
+    /* pawl_lock_check() posts `wake` to make the loop report an expiry or renew the lease. The flag
+     * keeps the task from being queued twice. */
     atomic_bool wake_posted;
     struct pawli_task wake;
 
@@ -203,7 +206,8 @@ int64_t pawli_part_expiry_ns(const struct pawli_part *part);
 void pawli_part_release_hold(struct pawli_part *part, int lost);
 
 void pawli_leases_send_renewals(struct pawl_client *client);
-/* Makes all leases report PAWL_EUNCONFIRMED until they are renewed. @reason must be static. */
+/* Makes the client's leases report PAWL_EUNCONFIRMED until they are renewed. This has no effect on
+ * a lease that is expiring or has renewal turned off. @reason must be static. */
 void pawli_leases_mark_unconfirmed(struct pawl_client *client, const char *reason);
 /* Notifies every lease that the store has reconnected (PAWLI_LEASE_UP), or that it must be renewed
  * at once (PAWLI_LEASE_REVALIDATE). */

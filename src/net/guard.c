@@ -12,10 +12,10 @@
 #include "platform/platform.h"
 #include "platform/trust_store.h"
 
-/* How long exit() and fork() wait for pawl's threads to leave OpenSSL or getaddrinfo(). A fork
- * waits long for OpenSSL, because a large CA file can take seconds to load. It waits only briefly
- * for a DNS lookup: one that takes longer is blocked on a slow DNS server, and then holds no
- * mutex. */
+/* How long exit() and fork() wait for pawl's threads to leave OpenSSL, and how long fork() waits
+ * for getaddrinfo(). A fork waits long for OpenSSL, because a large CA file can take seconds to
+ * load. It waits only briefly for a DNS lookup: one that takes longer is blocked on a slow DNS
+ * server, and then holds no mutex. */
 #define EXIT_TIMEOUT_MS 1000
 #define FORK_OPENSSL_TIMEOUT_MS 10000
 #define FORK_DNS_TIMEOUT_MS 100

@@ -1,7 +1,8 @@
-/* Makes fork() and exit() wait for our threads that are inside OpenSSL or getaddrinfo(). A lock
- * held there during fork() would never be released in the child. And if the application also uses
- * OpenSSL, exit() frees its global state while our threads still run, which would crash a
- * handshake. Any number of threads can be inside. Calls must not nest. */
+/* Makes fork() wait for pawl's threads that are inside OpenSSL or getaddrinfo(), and exit() for
+ * those inside OpenSSL. A mutex held in those libraries during fork() would never be released in
+ * the child. And if the application also uses OpenSSL, exit() frees its global state while our
+ * threads still run, which would crash a handshake. Any number of threads can be inside. Calls must
+ * not nest. */
 #ifndef PAWLI_NET_GUARD_H
 #define PAWLI_NET_GUARD_H
 

@@ -9,9 +9,10 @@
 #include "platform/platform.h"
 
 /* While the engine thread leaves the loop to application threads, it still wakes at least this
- * often. A thread that sets a later timer, such as one for 10 ms, therefore saves the cost of
- * waking it. */
+ * often. An application thread that sets a timer for 10 ms, for example, therefore need not wake
+ * the engine thread. */
 #define PARK_SLICE_NS INT64_C(5000000)
+/* How long pawl_client_dispatch() waits for the engine thread to give up the loop. */
 #define TAKEOVER_TIMEOUT_NS INT64_C(1000000)
 
 void pawli_runner_init(struct pawli_runner *runner, struct pawli_loop *loop,

@@ -19,7 +19,7 @@ struct pawli_buf {
 void pawli_buf_destroy(struct pawli_buf *buf);
 char *pawli_buf_grow(struct pawli_buf *buf, size_t len);
 void pawli_buf_consume(struct pawli_buf *buf, size_t len);
-/* Empties it, but keeps a small allocation for reuse. */
+/* Empties the buffer, but keeps a small allocation for reuse. */
 void pawli_buf_clear(struct pawli_buf *buf);
 
 /* Returns space for @len more bytes, or NULL if out of memory (the buffer is unchanged). Call

@@ -29,7 +29,7 @@ char *pawli_text_replace(char *text, const char *characters, char replacement);
 /* Decodes and returns @text, which may be NULL. A '%' that starts no escape is kept. */
 char *pawli_text_percent_decode(char *text);
 
-/* These append to the string in @buf, and truncate the result to fit @size. */
+/* Appends formatted text to the string in @buf, and truncates the result to fit @size. */
 __attribute__((format(printf, 3, 4))) void pawli_text_append(char *buf, size_t size,
                                                              const char *format, ...);
 /* Appends @text to the string in @buf, percent-encoding all but the @allowed characters. */
