@@ -185,7 +185,8 @@ def test_lower_bound_of_one_name_hides_no_holder_of_another(server, actor):
 def test_client_that_stops_reading_a_long_reply_blocks_nobody(server):
     try_lock(server, code=0)
     server.sql("""INSERT INTO pawl.entry
-        SELECT n, n, now() + '1 hour', 0, 0, 'k', md5(n::text), NULL, repeat('x', 1000)::bytea
+        SELECT nextval('pawl.counter'), n, now() + '1 hour', 0, 0, 'k', md5(n::text), NULL,
+               repeat('x', 1000)::bytea
         FROM generate_series(1, 500) n""")
     frozen = psycopg2.connect(server.url, async_=True)
     while frozen.poll() != psycopg2.extensions.POLL_OK:
