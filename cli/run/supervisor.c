@@ -46,7 +46,9 @@ struct supervisor {
     int shell;  /* pidfd of the job-control shell, or -1 */
     int timer;
     pid_t frontend_group;
-    bool paused; /* the frontend is suspended, or is about to be */
+    /* The frontend is suspended, as by Ctrl-Z, or is about to be. The supervisor then stays out of
+     * the wait queue, because a suspended pawl run that got the lock would block everyone else. */
+    bool paused;
 
     enum supervisor_state state;
     struct lock_request request;

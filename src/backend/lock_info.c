@@ -1,4 +1,4 @@
-/* Builds the result of pawl_inspect(). */
+/* Describes a lock's holders: in the result of pawl_inspect(), and in messages about conflicts. */
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>

@@ -102,7 +102,8 @@ struct pawli_url_param *pawli_url_find_param(struct pawli_url *url, const char *
 /* Tests whether a parameter, even an unknown one, may have a password as its value. */
 bool pawli_url_may_hold_password(const char *name);
 /* Makes pawli_url_remove_passwords() omit @len characters of the original text. @start is their
- * place in url->storage. For a parameter, include the separator after it. */
+ * place in url->storage, the copy of that text with the same offsets. For a parameter, include the
+ * separator after it. */
 void pawli_url_mark_secret(struct pawli_url *url, const char *start, size_t len);
 
 /* Building blocks of pawl's redacted URL. They append the login with its password masked, and the

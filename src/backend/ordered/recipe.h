@@ -261,7 +261,7 @@ struct pawli_ordered_store {
     size_t n_waiters;             /* how many of this client's entries wait for a lock */
     struct pawli_list contenders; /* empty if no lock is held, awaited or being released */
 
-    /* Private to recipe.c and view.c. */
+    /* Private to recipe.c and view.c, except that a transport may update replied_ns. */
     struct pawli_map views;    /* this client's cached queues, by lock name */
     struct pawli_map by_owner; /* each owner's struct contender, by lock name and owner */
     /* The requests without a reply, except renewals, and the number that the transport has passed

@@ -261,8 +261,9 @@ static void start_backoff(struct pawli_pg_store *store)
 }
 
 /* Schedules a retry of a request that the server did not run, normally because other sessions had
- * its name's advisory lock. If all clients retried at once, a server that is short of CPU would do
- * nothing but refuse them. The request fails after the connect and command timeouts. */
+ * its name's advisory lock. The retry has a backoff: if all clients retried at once, a server that
+ * is short of CPU would do nothing but refuse them. The request fails once the connect timeout plus
+ * the command timeout has passed. */
 static void defer_request(struct pawli_pg_store *store, struct pawli_ordered_request *request)
 {
     const struct pawli_store_env *env = store->ordered.env;

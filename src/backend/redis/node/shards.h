@@ -57,9 +57,9 @@ uint16_t pawli_shard_key(const char *prefix, size_t probe, char key[PAWL_NAME_MA
 /* Copies the run id from the reply to a probe, or "" if it has none. */
 void pawli_shard_run_id(const redisReply *reply, char run_id[PAWLI_RUN_ID_SIZE]);
 
-/* Handshake steps for the two rounds of probes; each runs PAWLI_SHARD_PROBES times. The first two
- * functions search for different servers. The last two check that a key always reaches the same
- * server. */
+/* Handshake steps that detect a sharding proxy; each runs PAWLI_SHARD_PROBES times. The "search"
+ * round records whether different keys reach different servers. The "repeat" round checks that a
+ * key always reaches the same server. */
 int pawli_shards_encode_search(struct pawli_conn *conn);
 void pawli_shards_record(struct pawli_shards *shards, size_t probe, const redisReply *reply);
 int pawli_shards_encode_repeat(const struct pawli_shards *shards, struct pawli_conn *conn);

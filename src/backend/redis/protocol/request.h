@@ -50,7 +50,8 @@ enum pawli_op {
     /* One node's part of a Redlock. Takes `hold` and `vote`. Replies 0 (as for ACQUIRE), PAWL_EBUSY
      * or PAWLI_STALE_TOKEN (token), PAWL_ENOTHELD or PAWL_ELOST_REVOKED. */
     PAWLI_OP_VOTE,
-    /* Updates the recovery marker, which is the request's key. Takes `refresh`. Replies 0. */
+    /* Lets an idle client start the recovery period right after a failover, by updating the
+     * recovery marker, which is the request's key. Takes `refresh`. Replies 0. */
     PAWLI_OP_REFRESH,
     /* Sends the ordinary Redis command in `command`. Replies 0 with the server's reply (raw). */
     PAWLI_OP_COMMAND
