@@ -23,6 +23,8 @@ os.environ.update(PAWL_SOURCE=SOURCE, PAWL_BUILD=BUILD)
 os.environ["ETCD_UNSAFE_NO_FSYNC"] = "true"
 # It only ends a hung test. Many slow tests run a compiler, which takes minutes on a busy machine.
 SLOW_TIMEOUT_S = 900
+# The marker expression with which ./dev test runs a named suite.
+FAST_SELECTION = "not slow and not overload"
 LEFT_OUT_OF_CORE = """
 These were the core tests. Left out: the browser, third-party frameworks, proxies, other compilers,
 packaging, most of ASP.NET Core, each store's own failures, the platform layer, the simulator, the
@@ -113,7 +115,7 @@ def pytest_ignore_collect(collection_path, config):
     selection = config.option.markexpr
     if selection == "core" and not matches(path, map(file_part, read_patterns("core.txt"))):
         return True
-    if selection.startswith("not slow") and matches(path, read_patterns("slow.txt")):
+    if selection == FAST_SELECTION and matches(path, read_patterns("slow.txt")):
         return True
     return None
 
@@ -157,6 +159,8 @@ def pytest_unconfigure(config):
 
     if config.option.markexpr == "core":
         print(LEFT_OUT_OF_CORE)
+    elif config.option.markexpr == FAST_SELECTION:
+        print("Slow tests were left out. Add --all to run them too.")
     failed = tests("failed", "error")
     print(
         f"{len(tests('passed') - failed)} passed, {len(failed)} failed, "

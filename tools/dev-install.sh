@@ -147,10 +147,15 @@ install_groups()
             "run 'dpkg --configure -a' as root; then run ./dev again."
 }
 
+conda_prefix()
+{
+    echo "${XDG_CACHE_HOME:-$HOME/.cache}/pawl/$1"
+}
+
 # install_conda NAME ARGUMENT...: create a cached environment, and set prefix to its folder.
 install_conda()
 {
-    prefix=${XDG_CACHE_HOME:-$HOME/.cache}/pawl/$1
+    prefix=$(conda_prefix "$1")
     shift
     [ ! -e "$prefix/.complete" ] || return 0
     command -v micromamba >/dev/null ||
@@ -164,11 +169,11 @@ install_conda()
 }
 
 # install_lint_tool NAME VERSION: put that version of the tool in PATH. Without micromamba nothing
-# is installed, and lint skips the check unless PATH already has the right version.
+# is installed, and lint skips the check unless PATH or the cache already has the right version.
 install_lint_tool()
 {
     ! "$1" --version 2>/dev/null | grep -Fqw "$2" || return 0
-    command -v micromamba >/dev/null || return 0
+    command -v micromamba >/dev/null || [ -e "$(conda_prefix "$1-$2")/.complete" ] || return 0
     install_conda "$1-$2" "$1==$2"
     # The environment may also have a python3, which must not hide Debian's.
     export PATH="/usr/bin:$prefix/bin:$PATH"

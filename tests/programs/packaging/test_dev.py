@@ -7,9 +7,11 @@ import shutil
 import subprocess
 import unittest
 
+import pytest
 from commands import SOURCE, run, started, temporary_folder, write
 
 DEV = os.path.join(SOURCE, "dev")
+FAST = "not slow and not overload"
 
 # $installed, $offered and $after_update are package lists. Commands run as root are printed.
 STUB = """
@@ -338,3 +340,29 @@ def test_every_package_line_is_understood():
         for line in packages:
             words = line.split("#")[0].split()
             assert len(words) in (0, 2) or (len(words) == 3 and words[2] == "optional"), line
+
+
+@pytest.mark.parametrize(
+    "arguments, marker",
+    [
+        ("test", "core"),
+        ("test -x --ignore tests/unit", "core"),
+        ("test --slow", "not (core) and not overload"),
+        ("test --all", "not overload"),
+        ("test sim", FAST),
+        ("test ./tests/sim", FAST),
+        ("test -k renew", FAST),
+        ("test sim --slow", f"not ({FAST}) and not overload"),
+        ("sanitize", FAST),
+    ],
+)
+def test_arguments_select_the_tests(arguments, marker):
+    with open(DEV, encoding="utf-8") as script:
+        function = re.search(r"^run_pytest\(\).*?^}", script.read(), re.M | re.S)[0]
+    program = f"""{function}
+        isolated() {{ printf '%s\\n' "$@"; }}
+        top=$0 command=$1 JOBS=1
+        shift
+        run_pytest build "$@"
+    """
+    assert f"\n-m\n{marker}\n" in run("sh", "-euc", program, SOURCE, *arguments.split())
