@@ -355,6 +355,18 @@ TEST(admitted_multi_key_locks_do_not_deadlock_with_the_holder_of_their_earlier_n
     }
 }
 
+/* Returns whether a held lock has as many waiters in the store as one client puts there. */
+static bool has_full_queue(const char *lock_name)
+{
+    struct pawl_lock_info *info = NULL;
+    bool is_full;
+
+    EXPECT(pawl_inspect(client_b, lock_name, &info), PAWL_OK);
+    is_full = info->n_waiters >= PAWL_FIFO_WAITERS;
+    pawl_lock_info_free(info);
+    return is_full;
+}
+
 TEST(load_multi_key_locks_that_wait_for_another_name_do_not_hold_up_a_free_one)
 {
     enum { COUNT = 4000 };
@@ -366,7 +378,12 @@ TEST(load_multi_key_locks_that_wait_for_another_name_do_not_hold_up_a_free_one)
     for (int i = 0; i < COUNT; i++)
         start_cart(&carts[i], 0, waiting_for(PAWL_FOREVER, NULL));
     EXPECT(release(lock), PAWL_OK);
-    serve_crowd(CROWD);
+    /* The carts move to the queue of the earlier name without ever being granted this one. Keep
+     * the last holder until they have, or the final acquire could meet a cart that is leaving. */
+    serve_crowd(CROWD - 1);
+    EVENTUALLY(TIMEOUT_MS, find_holder(crowd, CROWD) != NULL);
+    EVENTUALLY(TIMEOUT_MS, has_full_queue(earlier_name(0)) && count_waiters() == 0);
+    serve_crowd(1);
     EXPECT(release(acquire(client_a, waiting_for(1, NULL))), PAWL_OK);
     pawl_client_close(client_a);
     client_a = NULL;
