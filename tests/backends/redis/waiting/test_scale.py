@@ -54,7 +54,8 @@ class Scale(harness.Case):
         late = int(waiter.query("stats")[3])
         self.assertLessEqual(more, 1)  # one subscriber
         self.assertEqual(len(channels), 1)
-        self.assertLess(memory / n, 6000 * SLOW)
+        if SLOW == 1:  # under a sanitizer, most of the memory is the sanitizer's own
+            self.assertLess(memory / n, 6000)
         self.assert_in_time(during[1] / 1e6, 0.05 * SLOW, before)
         self.assert_in_time(extending[1] / 1e6, 0.05 * SLOW, before)
         if self.cpu_wait() - asked < 0.25 and SLOW == 1:  # 0.25 s makes a renewal late
