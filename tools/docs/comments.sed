@@ -15,4 +15,4 @@ s|([^ ] +)/\* |\1/**< |
 s|^( *)/\* |\1/** |
 
 # These are text, not Doxygen commands.
-s/(@(resource|token|owner)|@host,|\\x|%s)/\\\1/g
+s/(@(resource|token|owner)|@host[,.]|\\x|%s)/\\\1/g
