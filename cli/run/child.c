@@ -120,7 +120,7 @@ static char *url_setting_without_passwords(const char *url)
  * inherit that variable. */
 static char *inherited_setting(const struct run *run, char *setting)
 {
-    /* Variables that the job does not inherit. The PAWL_ variables are set anew for this lock.
+    /* Variables that the job does not inherit. The PAWL_ variables get new values for this lock.
      * systemd's LISTEN_PIDFDID identifies the pawl process, and would not match the job. */
     static const char *const withheld[] = { "PAWL_KEY",      "PAWL_FENCE", "PAWL_OWNER",
                                             "PAWL_DEADLINE", "PAWL_OUTER", "LISTEN_PIDFDID" };

@@ -222,7 +222,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             if (frame.CallerMayReenter && holder is { IsLost: false, OwnerUnlessDisposed: { } owner })
                 return new(frame, owner, timeout);
             frame.ReentrySemaphore.Release();
-            // If the outer code has lost the lock, fail instead of acquiring it anew. With a new grant, the caller
+            // If the outer code has lost the lock, fail instead of acquiring it again. With a new grant, the caller
             // would continue with data that it read before the loss, and that another holder may have changed.
             if (holder is { IsLost: true })
                 throw holder.CreateLostException(null);

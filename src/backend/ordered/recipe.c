@@ -1089,7 +1089,7 @@ static void send_add_hold(struct contender *c, struct hold *h)
     bool alone = record.n_holds == 1 && pawli_record_has_hold(&record, h->base.id);
 
     if (c->state == ABSENT) {
-        /* Choose the id anew for each entry. If a ZooKeeper entry reused an earlier entry's id, a
+        /* Choose a new id for each entry. If a ZooKeeper entry reused an earlier entry's id, a
          * late event about that entry's deletion could remove the new entry from the cached
          * queue. */
         choose_id(c, &h->base);

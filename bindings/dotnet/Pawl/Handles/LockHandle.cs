@@ -223,7 +223,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             if (request.NameArray.Length > 1)
                 Name = Native.Text(Native.pawl_lock_name(pointer));
             // A re-entry keeps the fencing token. A different token means that the outer handle had lost the lock, and
-            // that the store has granted it anew.
+            // that the store has granted it again.
             if (reentered?.FindFencingToken(Name) is { } outerToken and not 0 && outerToken != FencingToken)
                 reentered.NotifyLoss(LockLossReason.Taken);
             lock (pointer)

@@ -298,9 +298,8 @@ static bool follows_a_gap(const struct pawli_election *election, struct pawli_in
            pawli_between_ns(election->confirmed, now) >= PAWLI_VOTE_VALID_NS;
 }
 
-/* The time for which the process has been the primary is counted anew if its run id has changed, or
- * if the last confirmation had expired.
- * model: failover/poll, trust/poll */
+/* The time for which the process has been the primary starts again at 0 if its run id has changed,
+ * or if the last confirmation had expired. model: failover/poll, trust/poll */
 enum pawli_named_process pawli_election_follow_process(struct pawli_election *election,
                                                        struct pawli_instant now)
 {
