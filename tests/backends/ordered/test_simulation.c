@@ -677,7 +677,7 @@ static void short_wait_gets_a_permit_whose_release_its_client_has_not_seen(void 
     }
 }
 
-static void acquires_of_one_loop_turn_keep_their_order(void **state)
+static void acquires_of_one_loop_iteration_keep_their_order(void **state)
 {
     enum { N_CALLERS = 8 };
     struct job *callers[N_CALLERS];
@@ -1294,7 +1294,7 @@ int main(void)
         cmocka_unit_test(crashed_waiter_does_not_block_free_permits),
         cmocka_unit_test(late_event_does_not_hide_the_owners_next_entry),
         cmocka_unit_test(short_wait_gets_a_permit_whose_release_its_client_has_not_seen),
-        cmocka_unit_test(acquires_of_one_loop_turn_keep_their_order),
+        cmocka_unit_test(acquires_of_one_loop_iteration_keep_their_order),
         cmocka_unit_test(waiter_whose_entry_was_deleted_queues_again),
         cmocka_unit_test(renewal_after_a_loss_does_not_use_the_owners_next_entry),
         cmocka_unit_test(handoff_after_a_long_wait_has_the_full_lease),

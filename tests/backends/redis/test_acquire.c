@@ -43,7 +43,7 @@ static void acquire_together(struct server *s, const char *url, const char *cons
     pawl_client_close(client);
 }
 
-static void acquires_of_one_turn_share_a_script(void **state)
+static void acquires_of_one_loop_iteration_share_a_script(void **state)
 {
     const char *const names[] = { "first", "second", "third" };
     const int granted[N_TOGETHER] = { 0 };
@@ -159,7 +159,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVED(acquire_is_one_script_and_release_needs_none),
-        SERVED(acquires_of_one_turn_share_a_script),
+        SERVED(acquires_of_one_loop_iteration_share_a_script),
         SERVED(forbidden_name_fails_alone),
         SERVED(lease_is_exact_to_the_millisecond),
         SERVED(repeated_reentry_does_not_leak),
