@@ -694,12 +694,39 @@ static void acquires_of_one_loop_iteration_keep_their_order(void **state)
     stop();
 }
 
+/* The reply to the list still shows the canceled waiter, after the watch has reported it gone. */
+static void list_does_not_bring_back_an_entry_that_was_deleted_meanwhile(void **state)
+{
+    (void)state;
+    start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+    struct job *holder = enqueue(0, NULL);
+    struct job *first = enqueue(1, NULL);
+    struct job *canceled = enqueue(0, NULL);
+    struct job *second = enqueue(1, NULL);
+    world_run(1200 * MS); /* the cached queue gets too old, so the handoff needs a list */
+    world.clients[1].reply_delay_ns = 100 * MS;
+    release(holder, 0);
+    world_run(20 * MS);
+    end_work(&canceled->work_timer);
+    world.clients[1].reply_delay_ns = 0;
+    world_run(200 * MS);
+    assert_true(first->state == HOLDING);
+    release(first, 0);
+    world_run(100 * MS);
+    assert_true(second->state == HOLDING);
+    stop();
+}
+
+/* The session is long, so that the handoff needs no renewal, which would also find the deletion. */
 static void waiter_whose_entry_was_deleted_queues_again(void **state)
 {
     (void)state;
-    start(0, (struct settings){ .has_sessions = true, .n_clients = 2, .delay_max_ns = MS });
+    start(0, (struct settings){
+                 .has_sessions = true, .session_ms = 30000, .n_clients = 2, .delay_max_ns = MS });
     struct job *holder = enqueue(0, NULL);
-    struct job *waiter = enqueue(1, NULL);
+    struct job *waiter = job_of_owner(1, NULL);
+    waiter->hold.lease_ms = 30000;
+    job_start(waiter);
     world_run(1200 * MS);
     world_delete(&world.queue[1]);
     release(holder, 0);
@@ -1295,6 +1322,7 @@ int main(void)
         cmocka_unit_test(late_event_does_not_hide_the_owners_next_entry),
         cmocka_unit_test(short_wait_gets_a_permit_whose_release_its_client_has_not_seen),
         cmocka_unit_test(acquires_of_one_loop_iteration_keep_their_order),
+        cmocka_unit_test(list_does_not_bring_back_an_entry_that_was_deleted_meanwhile),
         cmocka_unit_test(waiter_whose_entry_was_deleted_queues_again),
         cmocka_unit_test(renewal_after_a_loss_does_not_use_the_owners_next_entry),
         cmocka_unit_test(handoff_after_a_long_wait_has_the_full_lease),

@@ -115,7 +115,7 @@ def test_processes_that_hang_do_not_pile_up(server, actor, await_log):
         await_reply(client)
         for pid in processes(server):
             os.kill(pid, signal.SIGSTOP)
-    assert client.acquire("b", key="other", wait=14000) != "PAWL_OK"  # outlasts the first probe
+    assert client.acquire("b", key="other", wait=20000) != "PAWL_OK"  # outlasts the first probe
     await_log("earlier connections")
     assert len(processes(server)) <= STALLED_MAX + 1
     server.primary().resume()
@@ -127,7 +127,7 @@ def test_processes_that_hang_do_not_pile_up(server, actor, await_log):
 def test_logins_that_hang_do_not_pile_up(server, actor, connect):
     blocker = connect(server.url)
     blocker.execute("LOCK pg_db_role_setting")  # every login reads it
-    client = actor(f"{server.url}?connect_timeout=300ms", "ready_ms=0")
+    client = actor(f"{server.url}?connect_timeout=300ms&command_timeout=300ms", "ready_ms=0")
     assert client.acquire("a", wait=4000) != "PAWL_OK"
     blocker.execute("SELECT count(*) FROM pg_locks WHERE NOT granted")
     assert 1 <= blocker.fetchone()[0] <= STALLED_MAX + 1  # autovacuum may wait too
