@@ -159,8 +159,8 @@ def pytest_unconfigure(config):
 
     if config.option.markexpr == "core":
         print(LEFT_OUT_OF_CORE)
-    elif config.option.markexpr == FAST_SELECTION:
-        print("Slow tests were left out. Add --all to run them too.")
+    elif config.option.markexpr == FAST_SELECTION and not tests("passed", "failed", "skipped"):
+        print("No fast test ran. Add --all to include the slow tests.")
     failed = tests("failed", "error")
     print(
         f"{len(tests('passed') - failed)} passed, {len(failed)} failed, "
