@@ -115,7 +115,8 @@ def test_processes_that_hang_do_not_pile_up(server, actor, await_log):
         await_reply(client)
         for pid in processes(server):
             os.kill(pid, signal.SIGSTOP)
-    assert client.acquire("b", key="other", wait=20000) != "PAWL_OK"  # outlasts the first probe
+    client.acq("b", key="other", wait=20000)  # outlasts the first probe
+    assert client.got("b", limit=40).result != "PAWL_OK"
     await_log("earlier connections")
     assert len(processes(server)) <= STALLED_MAX + 1
     server.primary().resume()
