@@ -101,15 +101,23 @@ static void renew(struct fixture *fx)
 
 /* ---- two owners ---- */
 
-static void refused(struct fixture *fx, int64_t wait_ms, int wanted)
+/* An acquire must not succeed while @held is valid. A busy machine can stall this process for
+ * longer than the short lease; the holder must then already report that its lock expired. */
+static void expect_excluded(struct fixture *fx, struct pawl_lock *held, int64_t wait_ms)
 {
     struct pawl_lock_options opts = lock_options(fx->lease_ms, wait_ms);
     struct pawl_lock *lock = NULL;
+    int64_t limit_ms = wait_ms > 0 ? wait_ms : 2000;
+    int rc = TIMED(fx, limit_ms, pawl_lock_acquire(fx->client, fx->key, &opts, &lock));
+    int held_rc = pawl_lock_check(held);
+    bool has_expired = held_rc == PAWL_ELOST_EXPIRED || held_rc == PAWL_ELOST_UNREACHABLE;
 
-    (void)check_result(fx,
-                       TIMED(fx, wait_ms > 0 ? wait_ms : 2000,
-                             pawl_lock_acquire(fx->client, fx->key, &opts, &lock)),
-                       wanted);
+    if (rc == PAWL_OK && has_expired) {
+        fx->slow = true; /* the sweep repeats this point, and fails if that happens too often */
+        checked_release(fx, lock, 0);
+        return;
+    }
+    (void)check_result(fx, rc, PAWL_EBUSY);
     assert_null(lock);
 }
 
@@ -119,9 +127,9 @@ static void contend(struct fixture *fx)
 
     if (held == NULL)
         return;
-    refused(fx, 0, PAWL_EBUSY);
+    expect_excluded(fx, held, 0);
     fx->short_timeouts = true;
-    refused(fx, 20, PAWL_EBUSY);
+    expect_excluded(fx, held, 20);
     check_held(fx, held, 1);
     checked_release(fx, held, 0);
 }
