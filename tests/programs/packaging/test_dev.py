@@ -310,7 +310,7 @@ program=$(mktemp) && cp /bin/true "$program" && chmod 700 "$program" && "$progra
         ]
         if subprocess.run([*inside, "true"], check=False).returncode != 0:
             raise unittest.SkipTest("mounting is not permitted")
-        assert "\n1 passed" in run(*inside, os.path.join(folder, "dev"), "test", "-n0")
+        assert "\n1 passed" in run(*inside, os.path.join(folder, "dev"), "test", "--all", "-n0")
 
 
 def test_bad_arguments_are_rejected():
