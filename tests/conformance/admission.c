@@ -24,6 +24,16 @@ static struct pawl_lock_options in_mode(enum pawl_mode mode, int limit,
     return options;
 }
 
+/* Returns whether an inspection's count agrees with the number of waiters that were sent to the
+ * store. On Redlock, a waiter whose turn has expired during a stall polls outside the queue from
+ * then on. So a store without PAWL_CAP_FIFO may count fewer. */
+static bool shows_waiters(size_t n_counted, size_t n_sent)
+{
+    if (supports(PAWL_CAP_FIFO))
+        return n_counted == n_sent;
+    return n_counted > 0 && n_counted <= n_sent;
+}
+
 /* The lock must be busy. */
 static void start_crowd(struct waiter waiters[CROWD], struct pawl_client *client,
                         struct pawl_lock_options options)
@@ -41,7 +51,7 @@ static void start_crowd(struct waiter waiters[CROWD], struct pawl_client *client
     for (int i = 1; i < CROWD; i++)
         waiter_start(&waiters[i], client, options);
     EVENTUALLY(TIMEOUT_MS, stats_of(client).waits == n_waits + CROWD);
-    EVENTUALLY(TIMEOUT_MS, count_waiters() == n_queued + n_admitted[options.mode]);
+    EVENTUALLY(TIMEOUT_MS, shows_waiters(count_waiters(), n_queued + n_admitted[options.mode]));
 }
 
 static struct waiter *find_holder(struct waiter *waiters, int count)
@@ -362,7 +372,7 @@ static bool has_full_queue(const char *lock_name)
     bool is_full;
 
     EXPECT(pawl_inspect(client_b, lock_name, &info), PAWL_OK);
-    is_full = info->n_waiters >= PAWL_FIFO_WAITERS;
+    is_full = shows_waiters(info->n_waiters, PAWL_FIFO_WAITERS);
     pawl_lock_info_free(info);
     return is_full;
 }
