@@ -30,12 +30,20 @@ from stores.redis import RedisServer
 from stores.redlock import Redlock
 
 
+# These checks measure time, so on a busy machine they rightly warn about a healthy server.
+TIMING_CHECKS = ("latency", "slow")
+EXIT_CODES = {"warn": 1, "fail": 2}
+
+
 def diagnose(redis, *args, code=None):
+    """Return the findings. code: the exit code that those outside TIMING_CHECKS must amount to."""
     done = pawl(redis, "doctor", "--json", *args)
     assert done.code in (0, 1, 2), done
     report = json.loads(done.out)
-    assert done.code == {"warn": 1, "fail": 2}.get(report["worst"], 0), done
-    assert code is None or done.code == code, done
+    assert done.code == EXIT_CODES.get(report["worst"], 0), done
+    codes = [(f["id"], EXIT_CODES.get(f["severity"], 0)) for f in report["findings"]]
+    assert done.code == max(n for _, n in codes), done
+    assert code in (None, max(n for check, n in codes if check not in TIMING_CHECKS)), done
     return report["findings"]
 
 
@@ -286,7 +294,7 @@ def test_a_lock_under_a_similar_name_is_found(redis):
 def test_deadlock_search_stops_after_a_million_keys():
     with Redis("--enable-debug-command", "yes") as redis:
         redis("DEBUG", "POPULATE", "1100000", "x", "1")
-        assert pawl(redis, "acquire", "k").code == 0
+        assert pawl(redis, "acquire", "--lease", "1h", "k").code == 0
         assert levels(diagnose(redis, "k"))["many-keys"] == "info"
         scans = re.search("cmdstat_scan:calls=([0-9]+)", redis("INFO", "commandstats").decode())
         assert int(scans[1]) == 1000
