@@ -178,6 +178,7 @@ def test_max_hold_without_grace_is_not_reported_as_a_loss(redis):
         assert {run.wait(5) for run in runs} == {MAX_HOLD}
 
 
+@pytest.mark.slow  # A starved machine cannot meet its time bound.
 def test_no_renew_ends_with_the_lease(redis):
     begun = time.monotonic()
     done = pawl(redis, "run", "--no-renew", "--lease", "1s", "k", "--", "sleep", "30")

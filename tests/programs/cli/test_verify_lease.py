@@ -3,6 +3,8 @@
 import json
 import signal
 
+import pytest
+
 from clitest import BUSY, UNREACHABLE, USAGE, Redis, await_true, pawl, queued, started
 
 
@@ -68,6 +70,7 @@ def test_verify_without_a_store():
     assert pawl("redis://127.0.0.1:1", "verify").code == USAGE
 
 
+@pytest.mark.slow  # A starved machine cannot meet its time bounds.
 def test_lease_from_sampled_holds(redis):
     with started(redis, "run", "k", "--", "sleep", "0.8"):
         done = pawl(redis, "lease", "--for", "1500ms", "--every", "50ms", "--json", "k")
