@@ -6,12 +6,14 @@ import functools
 import os
 import re
 import sys
+import tempfile
 import warnings
 from pathlib import Path
 
 import pytest
 
 import native
+import setup_step
 import stores
 from actor import Actor
 from cases import BUILD, SOURCE, await_true
@@ -73,6 +75,23 @@ def job():
     """A function that starts a Job for the rest of the test."""
     with contextlib.ExitStack() as stack:
         yield lambda *args, **options: stack.enter_context(Job(*args, **options))
+
+
+def pytest_configure(config):
+    if not hasattr(config, "workerinput"):  # The workers inherit the variable.
+        failures = tempfile.TemporaryDirectory(prefix="pawl-test-")
+        config.add_cleanup(failures.cleanup)
+        os.environ[setup_step.FAILURES_VARIABLE] = failures.name
+
+
+@pytest.hookimpl(hookwrapper=True, tryfirst=True)
+def pytest_runtest_makereport(call):
+    """Fail one test for a failed set-up step. The other tests that need it could not run."""
+    report = (yield).get_result()
+    step = call.excinfo and getattr(call.excinfo.value, "setup_step", None)
+    if report.failed and step and not setup_step.is_first_failure(step):
+        report.outcome = "skipped"
+        report.longrepr = (__file__, 0, f"{step} failed; the cause is reported for another test")
 
 
 def pytest_collect_file(file_path, parent):

@@ -5,6 +5,7 @@ import os
 import pytest
 
 import dotnet_sdk
+import setup_step
 
 
 @pytest.fixture(scope="session")
@@ -14,5 +15,6 @@ def feed(tmp_path_factory):
         pytest.skip(".NET cannot load an instrumented library")
     folder = tmp_path_factory.mktemp("feed")
     dotnet_sdk.build("tests/bindings/dotnet/Tests.csproj")
-    dotnet_sdk.msbuild("pack", "bindings/dotnet", "--no-build", "-o", folder)
+    with setup_step.running("packing the NuGet packages"):
+        dotnet_sdk.msbuild("pack", "bindings/dotnet", "--no-build", "-o", folder)
     return folder

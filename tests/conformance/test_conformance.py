@@ -13,7 +13,7 @@ import envoy
 import native
 import sharding_proxy
 import stores
-from cases import BUILD, SOURCE
+from cases import BUILD, HANG_TIMEOUT_S, SOURCE
 from conformance_runner import is_outage, runs_alone
 from secure_server import secure_server
 from stores.etcd import Etcd
@@ -21,7 +21,6 @@ from stores.postgresql import PostgreSQL
 
 PROGRAM = os.path.join(BUILD, "tests/conformance/conformance")
 DARWIN_PROGRAM = PROGRAM + "_darwin"  # macOS's platform code, built for Linux
-CASE_TIMEOUT_S = 300 if native.SANITIZER else 60
 STORES = {name: stores.store_class(name) for name in stores.names()}
 STORES["memory"] = conformance_runner.Memory
 STORES["etcd-proxy"] = functools.partial(Etcd, proxy=True)
@@ -39,7 +38,7 @@ CROWD_CASES = [case for case in CASES if case.startswith("load_crowd_")]
 
 def run_case(store, case, program=PROGRAM):
     return conformance_runner.run(
-        [*native.WRAPPER, program], store, CASE_TIMEOUT_S, case, may_pause=is_outage(case)
+        [*native.WRAPPER, program], store, HANG_TIMEOUT_S, case, may_pause=is_outage(case)
     )
 
 

@@ -9,14 +9,19 @@ import time
 import unittest
 from pathlib import Path
 
+import setup_step
+
 SOURCE = os.environ.get("PAWL_SOURCE") or os.path.realpath(os.path.join(__file__, "../../.."))
 BUILD = os.environ.get("PAWL_BUILD") or os.path.join(SOURCE, "build")
 VERSION = re.search(r'PAWL_VERSION "(.*)"', Path(SOURCE, "include/pawl.h").read_text("utf-8"))[1]
 # Command prefix: kill the process when its parent exits. Unlike die_with_parent(), this is safe in
 # a program with several threads.
 DIES_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"]
-# Default timeout, in seconds, for events that a test waits for.
+# Default timeout, in seconds, for events that a test waits for. It is shorter than the default
+# lease, so that a test that waits for a release does not accept the lock's expiry instead.
 TIMEOUT_S = float(os.environ.get("PAWL_TEST_TIMEOUT_S", "20"))
+# For waits that only detect a hang. It ends before the limit in pytest.ini, whose message says less.
+HANG_TIMEOUT_S = 280
 
 
 def die_with_parent():
@@ -26,16 +31,45 @@ def die_with_parent():
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)  # PR_SET_PDEATHSIG
 
 
+def _starved_s():
+    """Return how long this thread has waited for a CPU, or 0 if the kernel does not count that."""
+    try:
+        return int(Path("/proc/thread-self/schedstat").read_bytes().split()[1]) / 1e9
+    except FileNotFoundError:
+        return 0
+
+
 def await_true(condition, what, seconds=None):
-    """Poll condition() and return its first true value. Fail after the timeout."""
-    end = time.monotonic() + (seconds or TIMEOUT_S)
+    """Poll condition() and return its first true value. Fail after the timeout.
+
+    The time that this thread waits for a CPU does not count, as in EVENTUALLY of timing.h.
+    """
+    seconds = setup_step.timeout_s(seconds or TIMEOUT_S)
+    end, starved_before_s = time.monotonic() + seconds, _starved_s()
     while True:
         value = condition()
         if value:
             return value
-        if time.monotonic() > end:
-            raise AssertionError(f"not within {seconds or TIMEOUT_S:g} s: {what}")
+        overdue_s = time.monotonic() - end
+        if overdue_s > 0 and overdue_s > _starved_s() - starved_before_s:
+            raise AssertionError(f"not within {seconds:g} s: {what}")
         time.sleep(0.005)
+
+
+def run_captured(command, timeout_s, **options):
+    """Like subprocess.run() with captured text, but the error for a timeout shows the output."""
+    try:
+        return subprocess.run(
+            command,
+            capture_output=True,
+            encoding="utf-8",
+            check=False,
+            timeout=timeout_s,
+            **options,
+        )
+    except subprocess.TimeoutExpired as error:
+        output = (error.stdout or b"") + (error.stderr or b"")
+        raise RuntimeError(f"{error}. Its output:\n{output.decode(errors='replace')}") from None
 
 
 def skip_unless_permitted(*command):

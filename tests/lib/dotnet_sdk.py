@@ -4,13 +4,13 @@ import fcntl
 import functools
 import os
 import shutil
-import subprocess
 import sys
 import unittest
 import uuid
 from pathlib import Path
 
-from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION
+import setup_step
+from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION, run_captured
 
 sys.path.append(os.path.join(SOURCE, "tools"))
 
@@ -38,12 +38,10 @@ def find():
 
 def run(*arguments, env=None, **options):
     """Run dotnet and return its output. Fail with the output unless it succeeds."""
-    done = subprocess.run(
+    done = run_captured(
         [*DIES_WITH_PARENT, find(), *map(str, arguments)],
-        encoding="utf-8",
+        setup_step.timeout_s(None),
         env={**os.environ, **ENVIRONMENT, **(env or {})},
-        capture_output=True,
-        check=False,
         **options,
     )
     assert done.returncode == 0, f"exit status {done.returncode}\n{done.stdout}{done.stderr}"
@@ -72,6 +70,15 @@ def msbuild(verb, project, *arguments, artifacts=ARTIFACTS, env=None):
 
 def build(project):
     """Build a project or solution once per test run, however many workers ask for it."""
+    with setup_step.running(f"building {Path(project).name}"):
+        errors = _build_once(project)
+        if NUGET_UNREACHABLE in errors:
+            raise unavailable("the NuGet feed is unreachable")
+        assert not errors, errors
+
+
+def _build_once(project):
+    """Return the output if the build of this test run has failed, and otherwise an empty string."""
     ARTIFACTS.mkdir(exist_ok=True)
     with open(ARTIFACTS / f"{Path(project).name}.stamp", "a+", encoding="utf-8") as stamp:
         fcntl.flock(stamp, fcntl.LOCK_EX)
@@ -81,13 +88,11 @@ def build(project):
             try:
                 msbuild("build", project)
                 errors = ""
-            except AssertionError as error:
+            except (AssertionError, RuntimeError) as error:
                 errors = str(error)
             stamp.truncate(0)
             stamp.write(f"{RUN_ID}\n{errors}")
-    if NUGET_UNREACHABLE in errors:
-        raise unavailable("the NuGet feed is unreachable")
-    assert not errors, errors
+    return errors
 
 
 def assembly(name, artifacts=ARTIFACTS):
@@ -136,5 +141,8 @@ class Application:
 </Project>""")
 
     def publish(self, *arguments):
-        run("publish", "-o", self.output, "--disable-build-servers", *arguments, cwd=self.folder)
+        with setup_step.running(f"publishing {self.folder.name}"):
+            run(
+                "publish", "-o", self.output, "--disable-build-servers", *arguments, cwd=self.folder
+            )
         return self.output

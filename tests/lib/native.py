@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from cases import BUILD, DIES_WITH_PARENT
+from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S
 
 EXIT_SKIPPED = 77
 SANITIZER = os.environ.get("PAWL_SANITIZE")
@@ -105,7 +105,8 @@ class Case(pytest.Item):
         super().__init__(**kwargs)
         self.test, self.case = test, case
         self.add_marker("native")
-        self.add_marker(pytest.mark.timeout(test["timeout"] * (5 if SANITIZER else 1)))
+        timeout_s = max(test["timeout"] * (5 if SANITIZER else 1), HANG_TIMEOUT_S)
+        self.add_marker(pytest.mark.timeout(timeout_s))
         if "pawl:slow" in test["suite"]:
             self.add_marker("slow")
 

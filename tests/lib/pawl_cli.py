@@ -6,7 +6,7 @@ import select
 import signal
 import subprocess
 
-from cases import BUILD, DIES_WITH_PARENT, TIMEOUT_S, die_with_parent
+from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, TIMEOUT_S, die_with_parent
 from stores.base import signal_tree
 
 PAWL = os.path.join(BUILD, "bin/pawl")
@@ -31,7 +31,7 @@ class Result(collections.namedtuple("Result", "code out err")):
         return self.out + self.err
 
 
-def pawl(store, *args, code=None, stdin=None, env=None, seconds=30, **options):
+def pawl(store, *args, code=None, stdin=None, env=None, seconds=HANG_TIMEOUT_S, **options):
     """Run pawl to its end. code: the exit code to require. stdin: its input, as bytes."""
     options.update({"stdin": subprocess.DEVNULL} if stdin is None else {"input": stdin})
     done = subprocess.run(

@@ -116,8 +116,10 @@ def shift_grant_time(redis, name, delta_ms):
 
 def write_lock(redis, name, token):
     owner, hold_id = "0" * 32, "1" * 32
-    redis("HSET", name, f"{owner}:{hold_id}", 1, "@" + hold_id, f"1000 {token} 30000 0 v2 h 1 1 b")
-    redis("PEXPIRE", name, 30000)
+    redis(
+        "HSET", name, f"{owner}:{hold_id}", 1, "@" + hold_id, f"1000 {token} 3600000 0 v2 h 1 1 b"
+    )
+    redis("PEXPIRE", name, 3600000)
 
 
 def write_lock_of_newer_format(redis, name):

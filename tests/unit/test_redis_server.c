@@ -455,8 +455,8 @@ static void open_tls(const char *scheme_and_host, bool with_cert)
 {
     fx.opts.cert_file = with_cert ? client_cert : NULL;
     fx.opts.key_file = with_cert ? client_key : NULL;
-    /* A handshake takes seconds under valgrind. */
-    fx.opts.connect_timeout_ms = getenv("PAWL_SANITIZE") == NULL ? 1000 : 8000;
+    /* A handshake takes seconds under valgrind or on a busy machine. */
+    fx.opts.connect_timeout_ms = 8000;
     open_node("%s:%d", scheme_and_host, server->port);
     UNTIL(fx.n_states > 0);
 }

@@ -11,6 +11,7 @@ import time
 import unittest
 from pathlib import Path
 
+import setup_step
 from cases import DIES_WITH_PARENT
 
 START_TIMEOUT_S = 60
@@ -111,14 +112,16 @@ class Member:
             )
 
     def wait_ready(self):
-        deadline = time.monotonic() + START_TIMEOUT_S
+        timeout_s = setup_step.timeout_s(START_TIMEOUT_S)
+        deadline = time.monotonic() + timeout_s
         while self.running and time.monotonic() < deadline:
             with contextlib.suppress(OSError):
                 if self.ready():
                     return
             time.sleep(0.01)
+        cause = f"it was not ready after {timeout_s:g} s" if self.running else "it exited"
         raise RuntimeError(
-            f"{self.argv[0]} did not start. End of {self.log}:\n"
+            f"{self.argv[0]} did not start: {cause}. End of {self.log}:\n"
             + self.log.read_text("utf-8", "replace")[-2000:]
         )
 
@@ -200,14 +203,15 @@ class Store:
 
     def start(self):
         try:
-            self.folder.mkdir(parents=True, exist_ok=True)
-            self.configure()
-            # A member of a quorum only becomes ready when its peers are running.
-            for member in self.members:
-                member.spawn()
-            for member in self.members:
-                member.wait_ready()
-            self.initialize()
+            with setup_step.running(f"starting {type(self).__name__}"):
+                self.folder.mkdir(parents=True, exist_ok=True)
+                self.configure()
+                # A member of a quorum only becomes ready when its peers are running.
+                for member in self.members:
+                    member.spawn()
+                for member in self.members:
+                    member.wait_ready()
+                self.initialize()
         except BaseException:
             self.stop()
             raise

@@ -6,6 +6,7 @@ import subprocess
 import time
 import urllib.request
 
+import setup_step
 from stores.base import START_TIMEOUT_S, Member, Store, find_program, free_port, is_listening
 
 ENVIRONMENT = {"ETCD_UNSUPPORTED_ARCH": "arm64"} if os.uname().machine == "aarch64" else None
@@ -122,7 +123,7 @@ class Etcd(Store):
 
     def leader(self):
         """Wait until exactly one responsive member is the leader, and return it."""
-        deadline = time.monotonic() + START_TIMEOUT_S
+        deadline = time.monotonic() + setup_step.timeout_s(START_TIMEOUT_S)
         while time.monotonic() < deadline:
             leaders = [member for member in self.members if member.is_leader()]
             if len(leaders) == 1:
@@ -143,7 +144,11 @@ class Etcd(Store):
 
     def etcdctl(self, *args):
         return subprocess.run(
-            self.etcdctl_command(*args), stdout=subprocess.PIPE, text=True, check=True, timeout=30
+            self.etcdctl_command(*args),
+            stdout=subprocess.PIPE,
+            text=True,
+            check=True,
+            timeout=setup_step.timeout_s(30),
         ).stdout
 
 

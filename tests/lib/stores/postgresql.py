@@ -9,11 +9,11 @@ import pwd
 import secrets
 import shutil
 import signal
-import subprocess
 import tempfile
 from pathlib import Path
 
-from cases import await_true
+import setup_step
+from cases import HANG_TIMEOUT_S, await_true, run_captured
 from stores.base import Member, Store, find_program, free_port, is_listening, signal_tree
 from stores.redis import make_certificates
 
@@ -195,13 +195,10 @@ class PostgreSQL(Store):
         os.chown(self.home, account.pw_uid, account.pw_gid, follow_symlinks=False)
 
     def run(self, program, *args):
-        done = subprocess.run(
+        done = run_captured(
             [self.programs / program, *args],
-            capture_output=True,
-            text=True,
-            check=False,
+            setup_step.timeout_s(HANG_TIMEOUT_S),
             env={"LC_ALL": "C"},
-            timeout=60,
             **self.run_as,
         )
         if done.returncode != 0:

@@ -6,6 +6,7 @@ import shutil
 import subprocess
 import tempfile
 
+import setup_step
 from cases import await_true
 from resp import Client
 from stores.base import Member, Store, claim_port, find_program, free_port
@@ -154,6 +155,7 @@ class RedisServer(Member):
     def uptime_s(self):
         return int(re.search(rb"uptime_in_seconds:(\d+)", self("INFO", "server"))[1])
 
+    @setup_step.running("starting Redis")
     def start(self):
         super().start()
         if self.cluster:

@@ -393,7 +393,7 @@ def test_every_command_explains_an_unusable_server():
             assert done.code == code and word in done.err, (command, word, done)
 
     with Redis("--repl-diskless-sync-delay", "0", tcp=True) as redis, Redis(tcp=True) as replica:
-        assert pawl(redis, "acquire", "k").code == 0
+        assert pawl(redis, "acquire", "--lease", "1h", "k").code == 0
         replica("REPLICAOF", "127.0.0.1", redis.port)
         refused(replica, "is a replica", UNREACHABLE)
         redis("ACL", "SETUSER", "looker", "on", ">x", "~*", "&*", "+@read", "+@connection")

@@ -27,7 +27,9 @@ def run(*args, ok=True, **kwargs):
         **kwargs,
     )
     if ok is not None and (done.returncode == 0) != ok:
-        raise AssertionError(f"{' '.join(args)}\nexited with {done.returncode}:\n{done.stdout}")
+        raise AssertionError(
+            f"{' '.join(map(str, args))}\nexited with {done.returncode}:\n{done.stdout}"
+        )
     return done.stdout
 
 
