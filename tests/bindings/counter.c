@@ -23,7 +23,7 @@ int main(int argc, char **argv)
     struct pawl_lock_options options = { PAWL_SIZE };
     struct pawl_client *client;
 
-    options.wait_ms = 60000;
+    options.wait_ms = PAWL_FOREVER;
     if (argc != 4 || pawl_client_open(argv[1], NULL, &client) != PAWL_OK)
         errx(2, "usage: counter URL FILE TIMES");
     for (long left = strtol(argv[3], NULL, 10); left > 0; left--) {

@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+import time
 import uuid
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
@@ -19,7 +20,7 @@ import http_sale
 import stores
 from binding_helpers import assert_true_in_c
 from browser import chromium
-from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION, await_true
+from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, SOURCE, VERSION, await_true
 from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
 from redis_format import n_waiters
 from stores.base import Member, free_port
@@ -166,12 +167,12 @@ def test_four_languages_lose_no_update(redis, tmp_path):
     python = f"""import pathlib, pawl, time
 client, counter = pawl.Client({redis.url!r}), pathlib.Path("count")
 for _ in range({times}):
-    with client.lock("counter", wait=60):
+    with client.lock("counter", wait={HANG_TIMEOUT_S}):
         value = int(counter.read_text())
         time.sleep(0.001)
         counter.write_text(str(value + 1))"""
     shell = f"""for _ in $(seq {times}); do
-"$0" run --wait 60s counter -- sh -c 'n=$(cat count); echo $((n + 1)) >count'; done"""
+"$0" run --wait {HANG_TIMEOUT_S}s counter -- sh -c 'n=$(cat count); echo $((n + 1)) >count'; done"""
     env = {
         **os.environ,
         **dotnet_sdk.ENVIRONMENT,
@@ -196,7 +197,7 @@ for _ in range({times}):
             start(dotnet_sdk.find(), TESTS, *scenario("Increment")),
             start("sh", "-ec", shell, PAWL),
         ]
-        await_true(lambda: n_waiters(redis) == 4, "four waiters")
+        await_true(lambda: n_waiters(redis) == 4, "four waiters", HANG_TIMEOUT_S)
     assert [worker.wait() for worker in workers] == [0] * 4
     assert int(counter.read_text()) == 4 * times
 
@@ -324,11 +325,20 @@ def test_example_sells_exactly_its_stock_although_a_connection_breaks(serve):
 
 
 @pytest.mark.overload
-def test_example_survives_a_flash_sale(database, serve):
+def test_example_survives_a_flash_sale(redis, database, serve, job):
+    """A slow holder overloads the product's lock. More buyers would overload the CPUs instead."""
     services = [serve(100, *database), serve(100, *database)]
     for service in services:  # for the JIT compiler
         assert reply(submit(service, f"warm-up-{service.port}"))[0] == 200
-    counts = http_sale.run([service.port for service in services])
+    product_lock = "lock:product:default"
+    slow_holder = job(redis, name=product_lock)
+    slow_holder.token()
+    with ThreadPoolExecutor() as pool:
+        sale = pool.submit(http_sale.run, [service.port for service in services])
+        await_true(lambda: n_waiters(redis, product_lock), "the first buyers")
+        time.sleep(7)  # The first buyers give up after 5 s, and hundreds wait behind them.
+        slow_holder.finish()
+    counts = sale.result()
     assert (counts[200], get(services[0], "/api/stock/default")["stock"]) == (98, 0)
     assert set(counts) == {200, 409}
 

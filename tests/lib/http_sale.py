@@ -6,7 +6,9 @@ import json
 import resource
 import time
 
-RATE = 600  # buyers per second, whatever the instances do
+# Buyers per second, whatever the instances do. At 600, two instances of the ASP.NET example would
+# exhaust two CPUs even without a lock.
+RATE = 150
 DURATION_S = 15  # three wait timeouts
 REPLY_TIMEOUT_S = 60
 HEALTH_TIMEOUT_S = 5  # longer than an orchestrator waits, because the machine may be busy
@@ -25,10 +27,10 @@ async def request(port, method, path, body=""):
         writer.close()
 
 
-async def buy(ports):
+async def buy(ports, rate=RATE):
     buyers, start_s = [], time.monotonic()
-    for number in range(RATE * DURATION_S):
-        if (delay_s := start_s + number / RATE - time.monotonic()) > 0:
+    for number in range(rate * DURATION_S):
+        if (delay_s := start_s + number / rate - time.monotonic()) > 0:
             await asyncio.sleep(delay_s)
         body = json.dumps({"orderId": f"sale-{number}", "userId": f"u{number}"})
         port = ports[number % len(ports)]
@@ -36,8 +38,8 @@ async def buy(ports):
     return collections.Counter(await asyncio.wait_for(asyncio.gather(*buyers), REPLY_TIMEOUT_S))
 
 
-async def sell_and_check_health(ports):
-    sale, slowest_s = asyncio.create_task(buy(ports)), 0
+async def sell_and_check_health(ports, rate):
+    sale, slowest_s = asyncio.create_task(buy(ports, rate)), 0
     while not sale.done():
         for port in ports:
             start_s = time.monotonic()
@@ -48,8 +50,8 @@ async def sell_and_check_health(ports):
     return sale.result()
 
 
-def run(ports):
+def run(ports, rate=RATE):
     """Return how many buyers got each status. Fails if an instance misses a health check."""
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    return asyncio.run(sell_and_check_health(ports))
+    return asyncio.run(sell_and_check_health(ports, rate))
