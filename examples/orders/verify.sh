@@ -197,6 +197,8 @@ timeline()
 order=verify-$$-$(date +%s)
 before=$(stock)
 [ -n "$before" ] || fail "no reply from port $port"
+[ "$before" -gt 0 ] || fail "the stock is sold out. To restock, restart the demo:
+  ./dev stop; PAWL_ORDERS_STOCK=default=100 ./dev run"
 submit_all
 after=$(stock)
 created=$(cat "$dir"/reply-* | grep -o '"duplicate":false' | wc -l)

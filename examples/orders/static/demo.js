@@ -1,5 +1,7 @@
 // Submits one order 20 times, and draws the critical sections that the replies report.
 const REQUESTS = 20;
+const RESTOCK = "\n./dev stop; PAWL_ORDERS_STOCK=default=100 ./dev run\n";
+const RESET_COMPOSE = "\ndocker compose down --volumes; docker compose up";
 const TEXT = {
   service: ["order service", "订单服务"],
   metrics: ["Metrics", "监控指标"],
@@ -23,6 +25,9 @@ const TEXT = {
   overlap: ["Critical sections overlapped: the lock is off, or the hosts' clocks differ.",
     "临界区发生重叠：未启用锁，或各主机时钟不一致。"],
   oversold: ["The order was created more than once.", "订单被重复创建。"],
+  soldOut: [`Sold out: there is not enough stock. To restock, restart the demo:${RESTOCK}` +
+    `With Docker, reset its data instead:${RESET_COMPOSE}`,
+    `库存已售完。要补货，请重启演示：${RESTOCK}使用 Docker 时，请改为重置演示数据：${RESET_COMPOSE}`],
   failed: ["A request failed: ", "请求失败："],
   note: ["Times are measured by the instances. Each holder simulates 20 ms of work. " +
     "Over HTTP/1.1, a browser sends six requests at a time.",
@@ -110,6 +115,7 @@ async function runDemo() {
   $("stock").textContent = `${before.quantity} → ${after.quantity}`;
   $("timeline").replaceChildren();
   if (sections.length > 0) drawTimeline(sections);
+  if (created === 0 && after.quantity === 0) return {key: "soldOut"};
   if (replies.length < REQUESTS) throw results.find(result => result.reason).reason;
   return {key: created > 1 ? "oversold" : concurrent > 1 ? "overlap" : "good"};
 }

@@ -170,4 +170,31 @@ def test_demo_page(start):
         page.find_element("id", "language").click()
         assert "只创建了一次" in text("verdict")
         assert "more than once" in run_demo(start("--unsafe", "--work-ms=1000").port)
-        assert "not enough stock" in run_demo(start("--stock=default=0").port)
+        sold_out = run_demo(start("--stock=default=0").port)
+        assert "not enough stock" in sold_out and "PAWL_ORDERS_STOCK=default=100" in sold_out
+
+
+LAYOUT_PROBLEMS = """
+const boxes = selector => [...document.querySelectorAll(selector)]
+  .map(node => node.getBoundingClientRect()).filter(box => box.width > 0);
+const labels = boxes(".axis span"), legend = boxes(".heading i + span");
+return Object.entries({
+  "the page scrolls sideways": document.documentElement.scrollWidth > innerWidth,
+  "the axis has no scale": labels.length < 2,
+  "axis labels overlap": labels.some((box, i) => i > 0 && box.left < labels[i - 1].right),
+  "a navigation item wraps": boxes("nav > :not(b)").some(box => box.height > 30),
+  "a color is apart from its label": boxes(".heading i").some((box, i) => box.bottom < legend[i].top),
+}).filter(([, found]) => found).map(([problem]) => problem);
+"""
+
+
+@pytest.mark.slow
+def test_demo_page_fits_a_phone_in_both_languages(start):
+    with chromium(size=(375, 800)) as page:
+        page.get(f"http://127.0.0.1:{start('--wait-ms=20000').port}/")
+        button = page.find_element("id", "submit")
+        button.click()
+        await_true(button.is_enabled, "the demo ends")
+        assert page.execute_script(LAYOUT_PROBLEMS) == []
+        page.find_element("id", "language").click()
+        assert page.execute_script(LAYOUT_PROBLEMS) == []

@@ -5,13 +5,14 @@ import contextlib
 import http.client
 import itertools
 import os
+import re
 import subprocess
 import threading
 from collections import Counter
 
 import pytest
 
-from cases import SOURCE, await_true
+from cases import HANG_TIMEOUT_S, SOURCE, await_true, run_captured
 from orders_harness import PROGRAM, read_reply
 
 
@@ -144,3 +145,14 @@ def test_verify_script(options, verdict):
         text=True,
         env={**os.environ, "PAWL_ORDERS": PROGRAM},
     )
+
+
+def test_verify_script_says_how_to_restock(start, tmp_path):
+    def verify(instance):
+        options = ["--port", str(instance.port), "--logs", tmp_path, "--requests", "2"]
+        return run_captured([f"{SOURCE}/examples/orders/verify.sh", *options], HANG_TIMEOUT_S)
+
+    sold_out = verify(start("--stock=default=0"))
+    assert sold_out.returncode == 2, sold_out
+    name, value = re.search(r"(\w+)=(\S+) ./dev run", sold_out.stderr).groups()
+    assert "VERIFIED" in verify(start(env={name: value})).stdout
