@@ -42,20 +42,15 @@ add_project_link_arguments(cc.get_supported_link_arguments(
   ), language: 'c')
 
 threads_dep = dependency('threads')
-# Linked statically with hidden symbols, so that a program can use a different hiredis version.
-hiredis_dep = dependency('hiredis', version: '>= 0.14', static: true)
 openssl_dep = dependency('openssl', version: '>= 3.0')
-
-# Linked like hiredis. Its settings are global, and libzookeeper_mt exports the same symbols.
-zookeeper_dep = cc.find_library('zookeeper_st', static: true,
-  dirs: meson.get_external_property('library_dirs', []), # from the cross file of ./dev dist
-  has_headers: 'zookeeper/zookeeper.h', required: get_option('zookeeper'))
 
 inc_public = include_directories('include')
 inc_internal = include_directories('src')
 
 # The executables to link into build/bin. Subfolders append to this list.
 programs = []
+# The generated man pages. Subfolders append to this list.
+man_pages = []
 # Lets a copy of build/bin find a copy of build/lib. Meson removes it on installation.
 programs_rpath = '$ORIGIN/../lib'
 # Installed programs need an rpath only outside the loader's default prefixes.
@@ -66,7 +61,7 @@ endif
 
 install_headers('include/pawl.h', 'include/pawl_admin.h')
 subdir('src')
-if not get_option('programs')
+if meson.is_subproject() or not get_option('programs')
   subdir_done()
 endif
 
@@ -77,10 +72,11 @@ subdir('examples')
 subdir('tests')
 subdir('bench')
 
-# Fills build/bin and build/lib with symbolic links. ./dev run builds only this target.
+# Fills build/bin and build/lib with symbolic links. The target also builds all that
+# "meson install" needs, but no test. ./dev run and ./dev build --no-tests build only this target.
 custom_target('bin-and-lib',
   command: [python, files('tools/link_outputs.py'), '@OUTPUT@', '@BUILD_ROOT@',
     '--lib', libpawl_shared, libpawl_static, '--bin', programs],
   output: 'outputs.stamp',
-  depends: programs + [libpawl_shared, libpawl_static],
+  depends: programs + man_pages + [libpawl_shared, libpawl_static],
   build_by_default: true)

@@ -62,7 +62,7 @@ scdoc = find_program('scdoc', required: false, native: true)
 if scdoc.found()
   foreach suffix : ['', '-acl', '-acquire', '-break', '-doctor', '-hold', '-lease', '-ls',
       '-init', '-release', '-run', '-show', '-verify', '-dashboard']
-    custom_target(
+    man_pages += custom_target(
       input: '../docs/man/pawl' + suffix + '.1.scd',
       output: '@BASENAME@',
       command: scdoc,

@@ -1,5 +1,5 @@
-# The examples use only the public header. pkgconfig/ and cmake/ are separate projects, which
-# tests/programs/packaging builds against an installed pawl.
+# The examples use only the public header. cmake/, meson/ and pkgconfig/ are separate projects,
+# which tests/programs/packaging builds outside the source tree.
 
 subdir('hello')
 subdir('epoll')

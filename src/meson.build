@@ -33,6 +33,7 @@ slot_tags = custom_target('slot_tags.c',
   command: [python, files('../tools/slots.py'), '@OUTPUT@'],
   output: 'slot_tags.c')
 
+subdir('deps')
 subdir('platform')
 
 # By folder, lowest layer first.
@@ -267,10 +268,19 @@ libpawl_internal_dep = declare_dependency(
   include_directories: [inc_public, inc_internal],
   dependencies: libpawl_deps)
 
+# A parent project gets the library from dependency('pawl'), and needs nothing else.
+if meson.is_subproject()
+  meson.override_dependency('pawl', declare_dependency(
+    link_with: get_option('default_library') == 'static' ? libpawl_static : libpawl_shared,
+    include_directories: inc_public))
+  subdir_done()
+endif
+
+subdir('cmake')
+
 # Libraries for static linking, in link order. They are not listed as pkg-config requirements, which
 # would make every user install their development packages and inherit their include paths.
 static_needs = [
-  [hiredis_dep, ['-lhiredis']],
   # Some OpenSSL builds need compression libraries.
   [openssl_dep, ['-lssl'] + run_command('pkg-config', '--static', '--libs-only-l', 'libcrypto',
     check: true).stdout().split()],
@@ -281,7 +291,15 @@ endif
 if libpq_dep.found()
   static_needs = [[libpq_dep, ['-lpq']]] + static_needs
 endif
-static_flags = zookeeper_dep.found() ? ['-lzookeeper_st', '-lm'] : []
+if hiredis_is_static
+  static_flags = ['-L' + hiredis_pc.get_variable('libdir'), '-lhiredis']
+else
+  # With -lhiredis, a fully static link would take the archive of another version.
+  static_flags = [hiredis_libdir / 'libhiredis.so']
+endif
+if zookeeper_dep.found()
+  static_flags += ['-lzookeeper_st', '-lm']
+endif
 foreach need : static_needs
   static_flags += ['-L' + need[0].get_variable('libdir')] + need[1]
 endforeach
@@ -298,7 +316,7 @@ man3 = files('../tools/man3.py')
 foreach name : ['pawl', 'pawl_admin']
   header = files('../include' / name + '.h')
   fs.read(header)
-  custom_target('man3-' + name,
+  man_pages += custom_target('man3-' + name,
     command: [python, man3, header, '@OUTDIR@'],
     depend_files: [header, man3],
     output: run_command(python, man3, '--list', header, check: true).stdout().split(),

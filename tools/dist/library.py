@@ -58,7 +58,7 @@ pkg-config = 'pkg-config'
 c_args = {c_args}
 c_link_args = ['-dynamic']
 [properties]
-library_dirs = ['{prefix}/lib']
+zookeeper_libdir = '{prefix}/lib'
 pkg_config_libdir = '{folder}'
 needs_exe_wrapper = true
 [host_machine]

@@ -315,6 +315,7 @@ program=$(mktemp) && cp /bin/true "$program" && chmod 700 "$program" && "$progra
 
 def test_bad_arguments_are_rejected():
     assert "unknown command 'nonsense'" in run(DEV, "nonsense", ok=False)
+    assert "expected --no-tests" in run(DEV, "build", "nonsense", ok=False)
     assert "expected address" in run(DEV, "sanitize", "nonsense", ok=False)
 
 

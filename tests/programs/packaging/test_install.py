@@ -3,15 +3,16 @@
 import glob
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
-import unittest
 
 import pytest
 
 from cases import VERSION
 from commands import BUILD, SOURCE, RedisServer, run, temporary_folder, write
+from stores.base import find_program
 
 pytestmark = pytest.mark.xdist_group("install")
 
@@ -173,8 +174,9 @@ def test_source_archive_installs_to_a_custom_prefix():
             "another project",
         )
     run("meson", "setup", "--prefix", prefix, "-Dtests=false", "-Doptimization=0", build, sources)
-    run("ninja", "-C", build, "cli/pawl", "dashboard/pawl-dashboard")
-    run("meson", "install", "-C", build, "--no-rebuild", "--tags", "runtime")
+    # The target of ./dev build --no-tests must build all that is installed.
+    run("ninja", "-C", build, "outputs.stamp")
+    run("meson", "install", "-C", build, "--no-rebuild")
     version = run(os.path.join(prefix, "bin", "pawl"), "--version")
     assert version == f"pawl {VERSION} (commit unknown), libpawl {VERSION}\n", version
 
@@ -238,14 +240,42 @@ def test_a_program_may_have_other_versions_of_what_pawl_uses():
         assert run(program, redis.url, env=ENVIRONMENT) == "PAWL_OK\n"
 
 
+def configure_with_cmake(folder, **options):
+    prefix = f"-DCMAKE_PREFIX_PATH={DESTDIR}/usr/local"
+    return run(find_program("cmake"), prefix, "-S", folder, "-B", f"{folder}/out", **options)
+
+
 def test_cmake_sample_runs():
-    if shutil.which("cmake") is None:
-        raise unittest.SkipTest("no cmake here")
     folder = sample("cmake")
-    out = os.path.join(folder, "out")
-    run("cmake", "-S", folder, "-B", out, env=ENVIRONMENT)
-    run("cmake", "--build", out, env=ENVIRONMENT)
-    assert run(os.path.join(out, "sample"), env=ENVIRONMENT).startswith(f"pawl {VERSION}: ")
+    configure_with_cmake(folder)
+    run("cmake", "--build", f"{folder}/out")
+    assert run(f"{folder}/out/sample").startswith(f"pawl {VERSION}: ")
+
+
+def test_cmake_accepts_only_compatible_versions(tmp_path):
+    accepted = ["", VERSION, f"{VERSION} EXACT", "0.0...99", f"0.0...{VERSION}"]
+    refused = ["0.0", "99", f"{VERSION}.1", f"0.0...<{VERSION}"]
+    searches = "".join(
+        f'find_package(pawl {version} QUIET)\nmessage("[{version}] ${{pawl_FOUND}}")\n'
+        for version in accepted + refused
+    )
+    project = "cmake_minimum_required(VERSION 3.19)\nproject(versions C)\n"
+    write(tmp_path, "CMakeLists.txt", project + searches)
+    assert re.findall(r"\[(.*)\] 1", configure_with_cmake(str(tmp_path))) == accepted
+
+
+@pytest.mark.slow
+def test_meson_subproject_builds_only_the_library():
+    folder = sample("meson")
+    os.mkdir(f"{folder}/subprojects")
+    os.symlink(SOURCE, f"{folder}/subprojects/pawl")
+    shutil.copy(os.path.join(SOURCE, "examples/hello/hello.c"), f"{folder}/main.c")
+    run("meson", "setup", "out", "--force-fallback-for=pawl", cwd=folder)
+    targets = json.loads(run("meson", "introspect", "--targets", "out", cwd=folder))
+    assert [target["name"] for target in targets if target["type"] == "executable"] == ["sample"]
+    run("ninja", "-C", "out", cwd=folder)
+    with RedisServer(tcp=True) as redis:
+        assert run(f"{folder}/out/sample", redis.url).startswith("lock acquired, fencing token ")
 
 
 def test_uninstalled_package_file_is_found():

@@ -1,0 +1,69 @@
+"""With two installations of a statically linked library, the build uses only one of them."""
+
+import os
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from commands import SOURCE, run, write
+
+pytestmark = pytest.mark.slow
+
+
+def system_library(name):
+    path = Path(run("cc", f"-print-file-name={name}").strip())
+    if not path.is_absolute():
+        pytest.skip(f"{name} is not installed")
+    return path.resolve()
+
+
+def install_copy(prefix, name, *libraries):
+    shutil.copytree(f"/usr/include/{name}", prefix / "include" / name)
+    (prefix / "lib").mkdir()
+    for library in libraries:
+        shutil.copy(library, prefix / "lib" / re.sub(r"[.\d]+$", "", library.name))
+
+
+def used_files(build, name, **env):
+    """Return the folder of the headers that libpawl is compiled with, and the linked library."""
+    env = {**os.environ, **{key: str(value) for key, value in env.items()}}
+    source = {"hiredis": "redis/conn/resp.c", "zookeeper": "zookeeper/session.c"}[name]
+    run("meson", "setup", "-Dprograms=false", "-Doptimization=0", build, SOURCE, env=env)
+    run("ninja", "-C", build, f"src/libpawl.a.p/backend_{source.replace('/', '_')}.o", env=env)
+    headers = re.findall(rf"(/\S*include/{name})/\S+", run("ninja", "-C", build, "-t", "deps"))
+    libraries = re.findall(rf"/\S*/lib{name}\w*\.\w+", (build / "build.ninja").read_text())
+    [header_folder] = {Path(folder).resolve() for folder in headers}
+    [library] = {Path(path).resolve() for path in libraries}
+    return header_folder, library
+
+
+@pytest.mark.parametrize(
+    "includedir, libraries",
+    [
+        pytest.param("include", ["libhiredis.so"], id="shared-only"),
+        pytest.param("include/hiredis", ["libhiredis.a", "libhiredis.so"], id="old-includedir"),
+    ],
+)
+def test_hiredis_that_pkg_config_selects_is_used(tmp_path, includedir, libraries):
+    prefix = tmp_path / "other"
+    install_copy(prefix, "hiredis", *map(system_library, libraries))
+    write(
+        prefix,
+        "hiredis.pc",
+        f"libdir={prefix}/lib\nincludedir={prefix}/{includedir}\n"
+        "Name: hiredis\nDescription:\nVersion: 1.0.0\n"
+        "Libs: -L${libdir} -lhiredis\nCflags: -I${includedir}\n",
+    )
+    used = used_files(tmp_path / "build", "hiredis", PKG_CONFIG_PATH=prefix)
+    assert used == (prefix / "include/hiredis", prefix / "lib" / libraries[0])
+
+
+@pytest.mark.parametrize(
+    "name, archive", [("hiredis", "libhiredis.a"), ("zookeeper", "libzookeeper_st.a")]
+)
+def test_other_headers_in_the_search_path_are_not_used(tmp_path, name, archive):
+    expected = (Path("/usr/include", name), system_library(archive))
+    install_copy(tmp_path / "other", name)
+    assert used_files(tmp_path / "build", name, CFLAGS=f"-I{tmp_path}/other/include") == expected
