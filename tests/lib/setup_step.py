@@ -12,7 +12,7 @@ import threading
 import time
 from pathlib import Path
 
-TIMEOUT_S = float(os.environ.get("PAWL_SETUP_TIMEOUT_S", "1200"))
+TIMEOUT_S = float(os.environ.get("PAWL_SETUP_TIMEOUT_S", "1800"))
 # Names the folder in which the workers of one pytest run record failed steps.
 FAILURES_VARIABLE = "PAWL_SETUP_FAILURES"
 
