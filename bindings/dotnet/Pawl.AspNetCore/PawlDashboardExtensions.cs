@@ -21,17 +21,16 @@ public static class PawlDashboardExtensions
     /// </remarks>
     /// <param name="endpoints">The application, or a group.</param>
     /// <param name="path">The path of the page, such as <c>"/locks"</c>.</param>
-    /// <param name="provider">
-    /// The key that was passed to <c>AddKeyedPawl</c>. Null selects the provider of <c>AddPawl</c>.
-    /// </param>
-    /// <param name="pattern">
-    /// Shows only the locks that match this glob, such as <c>"lock:*"</c>, which makes a scan cheaper.
-    /// </param>
+    /// <param name="configure">Selects the provider and the locks to show.</param>
     /// <returns>A builder for all endpoints of the dashboard.</returns>
+    /// <exception cref="ArgumentException">The pattern is null or empty.</exception>
     /// <exception cref="InvalidOperationException">The provider is not registered.</exception>
     public static IEndpointConventionBuilder MapPawlDashboard(
-        this IEndpointRouteBuilder endpoints, string path, string? provider = null, string pattern = "*")
+        this IEndpointRouteBuilder endpoints, string path, Action<PawlDashboardOptions>? configure = null)
     {
+        var options = new PawlDashboardOptions();
+        configure?.Invoke(options);
+        var (provider, pattern) = (options.Provider, options.Pattern);
         ArgumentException.ThrowIfNullOrEmpty(pattern);
         var services = endpoints.ServiceProvider;
         var isRegistered = provider is null

@@ -1,5 +1,6 @@
 using Microsoft.Extensions.Diagnostics.HealthChecks;
 using Pawl;
+using Pawl.AspNetCore;
 
 namespace Microsoft.Extensions.DependencyInjection;
 
@@ -16,16 +17,19 @@ public static class PawlHealthCheckExtensions
     /// <param name="name">The name of the check.</param>
     /// <param name="failureStatus">The status if the store fails. Default: unhealthy.</param>
     /// <param name="tags">Tags for filtering checks.</param>
-    /// <param name="provider">
-    /// The key that was passed to <c>AddKeyedPawl</c>. Null selects the provider of <c>AddPawl</c>.
-    /// </param>
-    /// <param name="lockName">The lock to try. The store's permissions must allow it.</param>
+    /// <param name="configure">Selects the provider and the lock to try.</param>
+    /// <exception cref="ArgumentException">The lock name is null or empty.</exception>
     public static IHealthChecksBuilder AddPawl(this IHealthChecksBuilder builder, string name = "pawl",
-        HealthStatus? failureStatus = null, IEnumerable<string>? tags = null, string? provider = null,
-        string lockName = "pawl-health-check") =>
-        builder.Add(new HealthCheckRegistration(name, services => new HealthCheck(provider is null
+        HealthStatus? failureStatus = null, IEnumerable<string>? tags = null, Action<PawlHealthCheckOptions>? configure = null)
+    {
+        var options = new PawlHealthCheckOptions();
+        configure?.Invoke(options);
+        var (provider, lockName) = (options.Provider, options.LockName);
+        ArgumentException.ThrowIfNullOrEmpty(lockName);
+        return builder.Add(new HealthCheckRegistration(name, services => new HealthCheck(provider is null
             ? services.GetRequiredService<ILockProvider>()
             : services.GetRequiredKeyedService<ILockProvider>(provider), lockName), failureStatus, tags));
+    }
 
     private sealed class HealthCheck(ILockProvider locks, string lockName) : IHealthCheck
     {

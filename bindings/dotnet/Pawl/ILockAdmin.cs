@@ -18,36 +18,27 @@ public interface ILockAdmin
 
     /// <summary>Lists the held locks, sorted by name. It scans the store, so keep it out of hot paths.</summary>
     /// <param name="pattern">A glob with <c>*</c>, <c>?</c> and <c>[...]</c>.</param>
-    /// <param name="maxKeys">
-    /// Stops the scan after about this many keys of the store, including keys that are not locks. 0 means no limit.
-    /// </param>
+    /// <param name="options">Null scans the whole store.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
-    Task<LockList> ListAsync(string pattern = "*", int maxKeys = 0, CancellationToken cancellationToken = default);
+    Task<LockList> ListAsync(string pattern = "*", LockListOptions? options = null, CancellationToken cancellationToken = default);
 
     /// <summary>
     /// Takes a lock away from its holder. The holder is notified at its next renewal, or at once if it uses this
     /// provider.
     /// </summary>
     /// <param name="name">The lock name.</param>
-    /// <param name="immediately">
-    /// False revokes the lock: it can no longer be renewed, and becomes free when its holder releases it or its lease
-    /// ends. True frees it now, so the next holder may run at the same time as the old one.
-    /// </param>
-    /// <param name="fencingToken">Acts only on the holder with this token. Null selects all holders.</param>
+    /// <param name="options">Null revokes the lock of all holders, without freeing it at once.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
     /// <returns>False if nobody held the lock, or no holder had the given fencing token.</returns>
     Task<bool> ForceReleaseAsync(
-        string name, bool immediately = false, long? fencingToken = null, CancellationToken cancellationToken = default);
+        string name, ForceReleaseOptions? options = null, CancellationToken cancellationToken = default);
 
     /// <summary>Checks whether the store is configured safely for locks, as <c>pawl doctor</c> does.</summary>
     /// <remarks>It sends about 50 requests to each server, and writes a temporary key.</remarks>
-    /// <param name="production">
-    /// Applies stricter rules. For example, warns if TLS or a password is missing, or if a safety check cannot run.
-    /// </param>
-    /// <param name="readOnly">Skips the checks that write.</param>
+    /// <param name="options">Null runs all checks, without the stricter rules for production.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
     /// <returns>The report, even if some checks failed. The method throws if no server can be checked at all.</returns>
-    Task<StoreReport> DiagnoseAsync(bool production = false, bool readOnly = false, CancellationToken cancellationToken = default);
+    Task<StoreReport> DiagnoseAsync(DiagnoseOptions? options = null, CancellationToken cancellationToken = default);
 }
 
 /// <summary>How a lock is held.</summary>

@@ -16,28 +16,30 @@ public sealed partial class LockProvider : ILockAdmin
     }
 
     /// <inheritdoc/>
-    public Task<LockList> ListAsync(string pattern = "*", int maxKeys = 0, CancellationToken cancellationToken = default)
+    public Task<LockList> ListAsync(string pattern = "*", LockListOptions? options = null, CancellationToken cancellationToken = default)
     {
         CheckAdminCall(pattern, cancellationToken);
+        var maxKeys = options?.MaxKeys ?? 0;
         ArgumentOutOfRangeException.ThrowIfNegative(maxKeys);
         return Task.Run(() => List(pattern, maxKeys)).WaitAsync(cancellationToken);
     }
 
     /// <inheritdoc/>
     public Task<bool> ForceReleaseAsync(
-        string name, bool immediately = false, long? fencingToken = null, CancellationToken cancellationToken = default)
+        string name, ForceReleaseOptions? options = null, CancellationToken cancellationToken = default)
     {
         CheckAdminCall(name, cancellationToken);
+        var (immediately, fencingToken) = (options?.Immediately ?? false, options?.FencingToken);
         ArgumentOutOfRangeException.ThrowIfNegativeOrZero(fencingToken ?? 1, nameof(fencingToken));
         return Task.Run(() => ForceRelease(name, immediately, fencingToken)).WaitAsync(cancellationToken);
     }
 
     /// <inheritdoc/>
-    public Task<StoreReport> DiagnoseAsync(bool production = false, bool readOnly = false, CancellationToken cancellationToken = default)
+    public Task<StoreReport> DiagnoseAsync(DiagnoseOptions? options = null, CancellationToken cancellationToken = default)
     {
         ObjectDisposedException.ThrowIf(IsDisposed, this);
         cancellationToken.ThrowIfCancellationRequested();
-        return Task.Run(() => Diagnose(production, readOnly)).WaitAsync(cancellationToken);
+        return Task.Run(() => Diagnose(options?.Production ?? false, options?.ReadOnly ?? false)).WaitAsync(cancellationToken);
     }
 
     private static unsafe string Redact(string url)

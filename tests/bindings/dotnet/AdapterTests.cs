@@ -116,7 +116,7 @@ public sealed class AdapterTests : IDisposable
         var waiting = mutex.AcquireAsync().AsTask();
         await Task.Delay(Seconds(4)); // longer than WaitTimeout and MaxHold
         Assert.False(waiting.IsCompleted || held.HandleLostToken.IsCancellationRequested);
-        await services.GetRequiredService<ILockAdmin>().ForceReleaseAsync("k", immediately: true);
+        await services.GetRequiredService<ILockAdmin>().ForceReleaseAsync("k", new() { Immediately = true });
         await Canceled(held.HandleLostToken);
         await (await waiting.WaitAsync(Long)).DisposeAsync();
     }

@@ -79,7 +79,7 @@ public sealed class DashboardTests
     [Fact]
     public async Task APatternSelectsTheLocks()
     {
-        await using var app = await WebApp.StartAsync(configure: host => host.MapPawlDashboard("/locks", pattern: "order:*").AllowAnonymous());
+        await using var app = await WebApp.StartAsync(configure: host => host.MapPawlDashboard("/locks", options => options.Pattern = "order:*").AllowAnonymous());
         await using var handle = await app.Locks.AcquireAsync(new("order:1", "cart:1"));
         var listed = JsonNode.Parse(await app.Client.GetStringAsync("/locks/api/locks"))!["locks"]!.AsArray();
         Assert.Equal("order:1", (string?)Assert.Single(listed)!["name"]);

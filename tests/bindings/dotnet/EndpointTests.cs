@@ -88,7 +88,7 @@ public sealed class EndpointTests
             var stopped = false;
             app.Work.Run = async (http, ct) =>
             {
-                await app.Locks.ForceReleaseAsync("order:1", immediately: true);
+                await app.Locks.ForceReleaseAsync("order:1", new() { Immediately = true });
                 await Task.WhenAll(Canceled(ct), Canceled(http.RequestAborted));
                 stopped = true;
                 await react(ct);

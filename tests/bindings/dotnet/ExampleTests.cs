@@ -58,7 +58,7 @@ public sealed class ExampleTests : IDisposable
         var stale = SubmitAsync("1001", userId: "stale");
         await Eventually(() => payments.Calls == 1);
         payments.Delay = Task.CompletedTask;
-        await factory.Services.GetRequiredService<ILockAdmin>().ForceReleaseAsync("lock:order:1001", immediately: true);
+        await factory.Services.GetRequiredService<ILockAdmin>().ForceReleaseAsync("lock:order:1001", new() { Immediately = true });
         (await SubmitAsync("1001", userId: "next")).EnsureSuccessStatusCode();
 
         resume.SetResult();

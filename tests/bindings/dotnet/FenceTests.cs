@@ -43,7 +43,7 @@ public sealed class FenceTests : IDisposable
     {
         var stale = new Fence(await locks.AcquireAsync(new("k") { Reentrant = false }));
         stale.Claim(db);
-        await locks.ForceReleaseAsync("k", immediately: true);
+        await locks.ForceReleaseAsync("k", new() { Immediately = true });
         await locks.RunAsync("k", (handle, ct) => new Fence(handle).ClaimAsync(db, ct));
         Run("DELETE FROM pawl_fence");
         using var transaction = db.BeginTransaction();

@@ -229,13 +229,13 @@ public sealed class ProviderTests : IDisposable
         using var admin = Connect(redis.Url);
         await using var held = await locks.AcquireAsync("k");
         Assert.False(await admin.ForceReleaseAsync("free"));
-        Assert.False(await locks.ForceReleaseAsync("k", fencingToken: held.FencingToken + 1));
+        Assert.False(await locks.ForceReleaseAsync("k", new() { FencingToken = held.FencingToken + 1 }));
         Assert.True(held.IsHeld);
 
-        Assert.True(await admin.ForceReleaseAsync("k", fencingToken: held.FencingToken));
+        Assert.True(await admin.ForceReleaseAsync("k", new() { FencingToken = held.FencingToken }));
         Assert.True((await admin.InspectAsync("k"))!.Holders[0].IsRevoked);
         Assert.False(await admin.CanEnter("k"));
-        Assert.True(await admin.ForceReleaseAsync("k", immediately: true));
+        Assert.True(await admin.ForceReleaseAsync("k", new() { Immediately = true }));
         Assert.True(await admin.CanEnter("k"));
     }
 

@@ -216,7 +216,7 @@ public sealed class ReentryTests : IDisposable
     {
         await using (await locks.AcquireAsync("k"))
         {
-            await locks.ForceReleaseAsync("k", immediately: true);
+            await locks.ForceReleaseAsync("k", new() { Immediately = true });
             await Fails<LockLostException>(() => locks.AcquireAsync("k"));
         }
         Assert.True(await locks.CanEnter("k", Long));

@@ -220,7 +220,7 @@ public sealed class RequestScopeTests
         {
             work.Run = async (_, ct) =>
             {
-                await app.Locks.ForceReleaseAsync(name, immediately: true);
+                await app.Locks.ForceReleaseAsync(name, new() { Immediately = true });
                 await Canceled(ct);
             };
             seen.Clear();

@@ -65,7 +65,7 @@ public sealed class ScheduledJobTests : IAsyncDisposable
     public async Task TheWorkStartsOnlyWithARecordThatSurvivesACrash(bool losesFirstRecord)
     {
         if (losesFirstRecord)
-            afterRecordGrant = () => app.Locks.ForceReleaseAsync(StartRecord, immediately: true);
+            afterRecordGrant = () => app.Locks.ForceReleaseAsync(StartRecord, new() { Immediately = true });
         work = async _ => Assert.Equal(LockHolderState.MinHold, (await app.Locks.InspectAsync(StartRecord))?.Holders[0].State);
         await BecomeDueAsync();
         await ExpectAsync("JobFinished", runs: 1);
@@ -85,7 +85,7 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         afterRecordGrant = () =>
         {
             app.Host.Lifetime.StopApplication();
-            return app.Locks.ForceReleaseAsync("k", immediately: true);
+            return app.Locks.ForceReleaseAsync("k", new() { Immediately = true });
         };
         await BecomeDueAsync();
         await ExpectAsync("JobFinished", runs: 1);

@@ -91,7 +91,7 @@ public sealed class ScopedLocksTests : IDisposable
         scope.Locks.ThrowIfLost();
         await Assert.ThrowsAsync<LockLostException>(() => scope.Locks.RunAndHoldAsync("k", async ct =>
         {
-            await Store.ForceReleaseAsync("k", immediately: true);
+            await Store.ForceReleaseAsync("k", new() { Immediately = true });
             await Task.Delay(Timeout.Infinite, ct);
         }).WaitAsync(Long));
         await Canceled(lost);

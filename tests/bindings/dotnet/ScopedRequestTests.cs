@@ -54,7 +54,7 @@ public sealed class ScopedRequestTests
         app.Work.Run = async (http, ct) =>
         {
             await http.Locks.HoldAsync("k");
-            await app.Locks.ForceReleaseAsync("k", immediately: true);
+            await app.Locks.ForceReleaseAsync("k", new() { Immediately = true });
             await Canceled(ct);
             canceled = Record.Exception(http.Locks.ThrowIfLost) is LockLostException
                 && Record.Exception(app.Host.Services.GetRequiredService<IScopedLocks>().ThrowIfLost) is LockLostException;

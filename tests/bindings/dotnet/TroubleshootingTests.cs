@@ -26,7 +26,7 @@ public sealed class TroubleshootingTests : IDisposable
         });
         redis.Send("REPLICAOF NO ONE");
         await Eventually(() => locks.CanEnter("k", Long));
-        var report = await locks.DiagnoseAsync(production: true);
+        var report = await locks.DiagnoseAsync(new() { Production = true });
         Assert.Equal(FindingSeverity.Failure, report.Worst);
         Assert.StartsWith("Failure: ", report.ToString());
         foreach (var text in new[] { "AOF is disabled", "a failover can grant a lock twice", "a held lock may be evicted" })

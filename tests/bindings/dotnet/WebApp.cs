@@ -169,7 +169,7 @@ sealed class WebApp : IAsyncDisposable
     /// <summary>Ends the lock, and returns when its request has been told.</summary>
     public async Task LoseAsync(HttpContext http)
     {
-        await Locks.ForceReleaseAsync(http.GetLock().Name, immediately: true);
+        await Locks.ForceReleaseAsync(http.GetLock().Name, new() { Immediately = true });
         await Canceled(http.RequestAborted);
     }
 

@@ -21,7 +21,7 @@ if (settings["Cron"] is { } cron)
 
 var app = builder.Build();
 app.UsePathBase("/shop").UseRouting();
-app.MapPawlDashboard("/locks", provider: "second").AllowAnonymous();
+app.MapPawlDashboard("/locks", options => options.Provider = "second").AllowAnonymous();
 app.Run();
 
 /// <summary>The file "shift" moves the clocks of all instances by its number of seconds.</summary>

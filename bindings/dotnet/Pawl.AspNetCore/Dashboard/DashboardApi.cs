@@ -14,8 +14,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
     private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000;
     private static readonly string[] Severities = ["ok", "info", "skipped", "warn", "fail"];
 
-    private readonly SharedScan<LockList> locks = new(() => admin.ListAsync(pattern, MaxKeys), TimeSpan.FromSeconds(1));
-    private readonly SharedScan<StoreReport> report = new(() => admin.DiagnoseAsync(readOnly: true), TimeSpan.FromMinutes(1));
+    private readonly SharedScan<LockList> locks = new(() => admin.ListAsync(pattern, new() { MaxKeys = MaxKeys }), TimeSpan.FromSeconds(1));
+    private readonly SharedScan<StoreReport> report = new(() => admin.DiagnoseAsync(new() { ReadOnly = true }), TimeSpan.FromMinutes(1));
 
     private enum Urgency { MinHold, Leader, Held, Waiters, Problem }
 
@@ -145,7 +145,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
         // The page shows how to force-release the lock. Give C# code, because the pawl command may not exist on this
         // platform. Give nothing for another library's lock, which ILockAdmin does not remove.
         ["break_command"] = info.IsForeign ? "" : "await lockAdmin.ForceReleaseAsync("
-            + $"\"{JavaScriptEncoder.UnsafeRelaxedJsonEscaping.Encode(info.Name)}\", fencingToken: {holder.FencingToken});",
+            + $"\"{JavaScriptEncoder.UnsafeRelaxedJsonEscaping.Encode(info.Name)}\", new() {{ FencingToken = {holder.FencingToken} }});",
     };
 
     private static JsonObject WaiterJson(LockWaiter waiter) => new()
