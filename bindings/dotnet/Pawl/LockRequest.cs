@@ -10,18 +10,15 @@ public sealed record LockRequest
     /// 1 to 256 names of 1 to 512 UTF-8 bytes including the provider's prefix, without NUL and not starting with
     /// "pawl:". Duplicates count once.
     /// </param>
-    public LockRequest(params string[] names)
-    {
-        ArgumentNullException.ThrowIfNull(names);
-        ArgumentOutOfRangeException.ThrowIfZero(names.Length);
-        NameArray = names.Length == 1 ? [names[0]] : [.. names.Distinct()];
-        ArgumentOutOfRangeException.ThrowIfGreaterThan(NameArray.Length, Native.NAMES_MAX, nameof(names));
-        foreach (var name in NameArray)
-            CheckName(name);
-    }
+    public LockRequest(params string[] names) => NameArray = CopyNames(names);
 
-    /// <summary>The lock names.</summary>
-    public IReadOnlyList<string> Names => NameArray.AsReadOnly();
+    /// <summary>
+    /// The lock names, with the same limits as in the constructor. To rename a request and keep its options, write
+    /// <c>request with { Names = [name] }</c>.
+    /// </summary>
+    /// <exception cref="ArgumentException">The list or a name is null, or there are not 1 to 256 names.</exception>
+    /// <exception cref="InvalidLockNameException">A name contains NUL.</exception>
+    public IReadOnlyList<string> Names { get => NameArray.AsReadOnly(); init => NameArray = CopyNames(value); }
 
     /// <summary>Acquires as a reader: other readers may hold the lock, but no writer.</summary>
     public bool Shared { get; init; }
@@ -112,5 +109,16 @@ public sealed record LockRequest
         DurationRange.CheckLeaseFits(Lease, MaxHold);
         if (Shared && Limit is not null)
             throw new ArgumentException("A request cannot be Shared and have a Limit.", "request");
+    }
+
+    private static string[] CopyNames(IReadOnlyList<string> names)
+    {
+        ArgumentNullException.ThrowIfNull(names);
+        ArgumentOutOfRangeException.ThrowIfZero(names.Count);
+        string[] copy = names.Count == 1 ? [names[0]] : [.. names.Distinct()];
+        ArgumentOutOfRangeException.ThrowIfGreaterThan(copy.Length, Native.NAMES_MAX, nameof(names));
+        foreach (var name in copy)
+            CheckName(name);
+        return copy;
     }
 }

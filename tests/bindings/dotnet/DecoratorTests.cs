@@ -19,6 +19,19 @@ public sealed class DecoratorTests
     }
 
     [Fact]
+    public void ARenamedRequestKeepsItsOptionsAndChecksItsNames()
+    {
+        var request = new LockRequest("k") { Owner = LockOwner.Create(), Lease = Long };
+        string[] names = ["a", "b", "a"];
+        var renamed = request with { Names = names };
+        names[0] = "changed";
+        Assert.Equal(("k", "a, b"), (request.ToString(), renamed.ToString()));
+        Assert.Equal(new("a", "b") { Owner = request.Owner, Lease = Long }, renamed);
+        Assert.Throws<ArgumentOutOfRangeException>(() => request with { Names = [] });
+        Assert.Throws<InvalidLockNameException>(() => request with { Names = ["a\0b"] });
+    }
+
+    [Fact]
     public async Task ARequestReentersOneTaskAtATime()
     {
         await using var app = await StartAsync(Long);
