@@ -125,7 +125,7 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         await using var handle = await services.Locks.TryAcquireAsync(occurrence.JobLock, NextWait, endWait.Token)
             ?? throw new LockBusyException("the previous run still holds the lock, or another holder does, such as a crashed instance");
         if (reservation is not null && !await record.WriteAsync(reservation, endWait.Token))
-            throw new LockStoreException("the store has not confirmed the start of the run");
+            throw new LockStoreException("the store has not confirmed the start of the run") { IsTransient = true };
         if (services.Time.GetUtcNow() >= occurrence.RecordDeadline)
             throw new TimeoutException("it is so late that the record of another instance's run may have expired");
         handle.ThrowIfLost();

@@ -109,13 +109,22 @@ public enum LockLossReason
     Fenced,
 }
 
-/// <summary>The store is unreachable or rejected the request. A retry may succeed.</summary>
+/// <summary>
+/// The store is unreachable or rejected the request. <see cref="IsTransient"/> says whether a retry may succeed.
+/// </summary>
 public class LockStoreException(string message, Exception? innerException = null)
     : PawlException(message, innerException)
 {
     /// <summary>
-    /// True if the store is temporarily unavailable. False if the error does not go away by itself, for example because
-    /// the store is out of memory or denies access.
+    /// True if a retry may succeed without a change of configuration: for example, the store is unreachable, failing
+    /// over or full. False for <see cref="LockAccessDeniedException"/>, as with a wrong password, and for an
+    /// unsupported server version or data format. A wrong host or port looks like an outage, and counts as transient.
+    /// </summary>
+    public bool IsTransient { get; init; }
+
+    /// <summary>
+    /// True if the store is temporarily unavailable. Unlike <see cref="IsTransient"/>, it is false if the store is out
+    /// of memory.
     /// </summary>
     internal bool IsOutage { get; init; }
 

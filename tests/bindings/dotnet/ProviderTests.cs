@@ -27,11 +27,13 @@ public sealed class ProviderTests : IDisposable
         await Fails<LockUsageException>(() => locks.AcquireAsync(new("k") { Limit = 2 }));
         Assert.DoesNotContain("S3cret", Assert.Throws<LockUsageException>(() => new LockProvider("nosuch://:S3cret@host")).Message);
 
+        redis.Send("CONFIG SET maxmemory 1");
+        Assert.True((await Assert.ThrowsAsync<LockStoreException>(() => locks.CanEnter("full"))).IsTransient);
         redis.Send("CONFIG SET requirepass x");
         using var denied = Connect(redis.Url);
-        await Fails<LockAccessDeniedException>(() => denied.AcquireAsync("k"));
+        Assert.False((await Fails<LockAccessDeniedException>(() => denied.AcquireAsync("k"))).IsTransient);
         using var unreachable = Connect("redis://127.0.0.1:1?connect_timeout=100ms");
-        await Assert.ThrowsAsync<LockStoreException>(() => unreachable.CanEnter("k"));
+        Assert.True((await Assert.ThrowsAsync<LockStoreException>(() => unreachable.CanEnter("k"))).IsTransient);
     }
 
     [Fact]

@@ -48,6 +48,7 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
             _ => new LockStoreException(message)
             {
                 LockName = lockName,
+                IsTransient = Code != Native.EVERSION,
                 IsOutage = Code is not (Native.ENOSPACE or Native.EVERSION),
                 IsNotReady = Code == Native.ENOTREADY,
             },
