@@ -123,7 +123,7 @@ enum pawl_holder_state {
  * Assess a holder from a snapshot, as `pawl ls` does. Does not contact the store.
  *
  * @param holder One of info->holders.
- * @return Its state. Later versions may add states.
+ * @return Its state. Later versions may add states. The order of the values has no meaning.
  * @note Thread-safe.
  */
 enum pawl_holder_state pawl_holder_state(const struct pawl_lock_info *info,

@@ -107,6 +107,7 @@ public sealed class LockInfo
 }
 
 /// <summary>The condition of a lock holder at the time of a snapshot. <c>pawl ls</c> shows the same states.</summary>
+/// <remarks>The order of the values has no meaning, and later versions may add states.</remarks>
 public enum LockHolderState
 {
     /// <summary>The holder renews its lease on time. This does not prove that its work is making progress.</summary>

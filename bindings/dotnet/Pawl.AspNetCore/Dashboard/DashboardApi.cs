@@ -14,6 +14,14 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
     private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000;
     private static readonly string[] Severities = ["ok", "info", "skipped", "warn", "fail"];
 
+    // From the least to the most urgent. MinHold ranks lowest, because that holder has already released.
+    private static readonly LockHolderState[] StatesByUrgency =
+    [
+        LockHolderState.MinHold, LockHolderState.Healthy, LockHolderState.FixedLease, LockHolderState.Foreign,
+        LockHolderState.Ending, LockHolderState.Revoked, LockHolderState.InTransaction, LockHolderState.Late,
+        LockHolderState.Corrupt, LockHolderState.NoExpiry,
+    ];
+
     private readonly SharedScan<LockList> locks = new(() => admin.ListAsync(pattern, new() { MaxKeys = MaxKeys }), TimeSpan.FromSeconds(1));
     private readonly SharedScan<StoreReport> report = new(() => admin.DiagnoseAsync(new() { ReadOnly = true }), TimeSpan.FromMinutes(1));
 
@@ -68,7 +76,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
             where Matches(info.Name) || info.Holders.Any(holder => Matches(holder.Owner) || Matches(holder.Host))
             let worst = WorstHolder(info)
             let urgency = UrgencyOf(info, worst)
-            orderby urgency descending, urgency == Urgency.Problem ? worst.State : default descending, worst.HeldFor descending
+            orderby urgency descending, urgency == Urgency.Problem ? Rank(worst.State) : 0 descending, worst.HeldFor descending
             select info).ToList();
         return new()
         {
@@ -91,7 +99,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
 
     private static Urgency UrgencyOf(LockInfo info, LockHolder worst) => worst.State switch
     {
-        > LockHolderState.Foreign => Urgency.Problem,
+        _ when Rank(worst.State) > Rank(LockHolderState.Foreign) => Urgency.Problem,
         _ when IsHealthyLeader(worst) => Urgency.Leader,
         _ when info.WaiterCount > 0 => Urgency.Waiters,
         LockHolderState.MinHold => Urgency.MinHold,
@@ -168,12 +176,11 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
         ["args"] = new JsonArray([.. finding.Arguments.Select(argument => (JsonNode)argument)]),
     };
 
-    /// <summary>
-    /// Returns the holder whose state most needs attention. <see cref="LockHolderState"/> is in order of urgency,
-    /// except that <c>MinHold</c> ranks lowest, because that holder has already released.
-    /// </summary>
-    private static LockHolder WorstHolder(LockInfo info) =>
-        info.Holders.MaxBy(holder => holder.State == LockHolderState.MinHold ? -1 : (int)holder.State)!;
+    /// <summary>Returns the holder whose state most needs attention.</summary>
+    private static LockHolder WorstHolder(LockInfo info) => info.Holders.MaxBy(holder => Rank(holder.State))!;
+
+    /// <summary>Returns a higher number for a more urgent state. An unknown state counts as the most urgent.</summary>
+    private static int Rank(LockHolderState state) => Array.IndexOf(StatesByUrgency, state) is >= 0 and var rank ? rank : int.MaxValue;
 
     private static long Ms(TimeSpan? duration) => (long)(duration?.TotalMilliseconds ?? -1);
 
