@@ -258,6 +258,17 @@ public sealed class EndpointTests
     }
 
     [Fact]
+    public async Task TheHealthCheckTriesTheLockAndProviderOfItsOptions()
+    {
+        using var redis = new RedisServer();
+        redis.Send("ACL SETUSER default resetkeys");
+        await using var app = await WebApp.StartAsync(services => services.AddPawl(NewMemoryUrl()).AddKeyedPawl("denied", redis.Url)
+            .AddHealthChecks().AddPawl(configure: options => (options.Provider, options.LockName) = ("denied", "probe")));
+        var report = await app.Host.Services.GetRequiredService<HealthCheckService>().CheckHealthAsync();
+        Assert.Equal("probe", Assert.IsType<LockAccessDeniedException>(report.Entries["pawl"].Exception).LockName);
+    }
+
+    [Fact]
     public async Task TheHealthCheckReportsAnOutageButNotABusyLock()
     {
         using var redis = new RedisServer();

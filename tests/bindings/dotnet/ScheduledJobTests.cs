@@ -165,7 +165,7 @@ public sealed class ScheduledJobTests : IAsyncDisposable
     }
 
     private LockRequest Rename(LockRequest request) =>
-        suffix == "" ? request : new(request + suffix) { MinHold = request.MinHold, Owner = request.Owner };
+        suffix == "" ? request : request with { Names = [request + suffix] };
 
     private Task OnGrantAsync(LockRequest request)
     {
