@@ -99,7 +99,8 @@ def test_ports_of_the_migration_guide_keep_their_behavior():
     guide = Path(SOURCE, "docs/migration.md").read_text("utf-8")
     tested = (HERE / "dotnet/MigrationPorts.cs").read_text("utf-8")
     for example in re.findall(r"```csharp\n(.*?)```", guide, re.S):
-        assert [line for line in example.splitlines() if line not in tested] == []
+        if "lockservice" not in example.lower():  # test_job_pages.py runs those
+            assert [line for line in example.splitlines() if line not in tested] == []
     with stores.create("postgresql") as server:
         xunit("-explicit", "only", "-class", "MigrationPorts", DATABASE=npgsql_string(server))
 

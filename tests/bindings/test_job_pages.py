@@ -1,4 +1,7 @@
-"""Builds one application from the pages in docs/jobs, and checks each claim on two instances."""
+"""Builds one application from the pages in docs/jobs, and checks each claim on two instances.
+
+It also contains the examples of other pages that need a running application.
+"""
 
 import contextlib
 import json
@@ -39,6 +42,29 @@ app.MapGet("/succeeded", (JobStorage jobs) => jobs.GetMonitoringApi().SucceededL
 app.MapGet("/test-report", () => new ReportTests().BuildsTheReport());
 app.MapPawlDashboard("/locks").AllowAnonymous();
 """
+OTHER_SERVICES = """builder.Services.AddSingleton<DistributedLockService>().AddControllers();
+"""
+# Only the lock prevents a second order. All requests pass the same `owner`.
+SERVICE_CALLER = """using Microsoft.AspNetCore.Mvc;
+public class OwnServiceController(DistributedLockService lockService) : ControllerBase
+{
+    readonly string owner = "user 1";
+    readonly TimeSpan lease = TimeSpan.FromSeconds(30);
+
+    [HttpPost("/own-service/{id}")]
+    public async Task<IActionResult> Post(int id, TimeSpan wait) { EXAMPLE }
+
+    async Task<object> SubmitAsync(int id)
+    {
+        await using var nested = await lockService.AcquireAsync($"lock:order:{id}", owner, lease, TimeSpan.Zero);
+        await using var inner = await lockService.AcquireAsync($"lock:order:{id}", owner, lease, lease);
+        var created = !Directory.Exists("order");
+        await Task.Delay(20);
+        Directory.CreateDirectory("order");
+        return new { created, depth = inner!.HoldCount, owner = nested!.Owner.ToString() };
+    }
+}
+"""
 CHANGES = {
     "[Fact]": "",
     "FromSeconds(5)": "FromSeconds(0.5)",
@@ -71,18 +97,22 @@ def changed(code):
 
 @pytest.fixture(scope="module")
 def command(feed, tmp_path_factory):
-    """Uses every example. Only LONG_WAIT, HANGFIRE and CHANGES differ from the pages."""
+    """Uses every example. Only the constants above differ from the pages."""
     folder = tmp_path_factory.mktemp("jobs")
     (folder / "Directory.Build.props").write_text(PROJECT)
     main = documented("class ShopDb")
     program = "using Hangfire;\nusing MassTransit;\n" + main
-    for code in [LONG_WAIT, HANGFIRE, *code_blocks("csharp", "docs/jobs/*.md")]:
+    for code in [LONG_WAIT, OTHER_SERVICES, HANGFIRE, *code_blocks("csharp", "docs/jobs/*.md")]:
         if code.startswith("builder."):
             lines = code if BUILD_LINE in code else code + BUILD_LINE
             program = replace_once(program, BUILD_LINE, lines)
         elif code != main:
             name = re.search(r"class (\w+)", code)[1]
             (folder / f"{name}.cs").write_text(changed(code))
+    service = documented("class DistributedLockService", "docs/migration.md")
+    (folder / "Service.cs").write_text(service)
+    caller = documented("lockService.", "docs/migration.md")
+    (folder / "Caller.cs").write_text(SERVICE_CALLER.replace("EXAMPLE", caller))
     app = dotnet_sdk.Application(
         folder, feed, changed(program), ["Pawl.AspNetCore", "Pawl.Scheduling"]
     )
@@ -139,6 +169,18 @@ def test_every_repeat_gets_the_one_order(race, tmp_path):
     clicks = race(f"lock:order:{order}", f"/checkout/{order}", [{}] * 20)
     assert set(map(reply, clicks)) == {(200, f'{{"id":"{order}","rejected":false}}')}
     assert counts(tmp_path)["orders"] == 1
+
+
+def test_own_lock_service_reenters_and_gives_each_request_its_own_owner(apps, race, redis):
+    with Job(redis, name="lock:order:2") as holder:
+        holder.token()
+        assert reply(curl(apps[0].port, "/own-service/2?wait=0", "--json", "{}"))[0] == 409
+    replies = list(map(reply, race("lock:order:1", "/own-service/1?wait=00:02:00", [{}] * 20)))
+    assert [status for status, _ in replies] == [200] * 20
+    orders = [json.loads(body) for _, body in replies]
+    assert sum(order["created"] for order in orders) == 1
+    assert {order["depth"] for order in orders} == {3}
+    assert len({order["owner"] for order in orders}) == 20
 
 
 def test_buyers_get_exactly_the_stock(race, tmp_path):

@@ -14,6 +14,7 @@ namespace Pawl.Analyzers;
 /// <remarks>
 /// The acquiring method can re-enter the lock until the handle is disposed. Suppose that a loop acquires a lock, passes
 /// the handle to a task, and acquires again. Each acquire then re-enters, and all of the tasks hold the lock at once.
+/// An async method that returns the handle has the opposite problem: its caller cannot re-enter the lock.
 /// </remarks>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
@@ -23,7 +24,19 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         + "holder. Set Reentrant = false in the LockRequest, or dispose the handle here.",
         "Reliability", DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule);
+    private static readonly DiagnosticDescriptor WrapperCallRule = new(Rule.Id, Rule.Title,
+        "This handle leaves the method, but the code that acquired it can still re-enter the lock and run beside its "
+        + "holder. Acquire this lock with Reentrant = false, or dispose the handle here. If the wrapper never re-enters, "
+        + "add AsTask() to this call.",
+        Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
+
+    private static readonly DiagnosticDescriptor AsyncWrapperRule = new(Rule.Id, Rule.Title,
+        "The caller of this async method gets the handle but cannot re-enter the lock, so a nested call waits for its own "
+        + "lock. Remove async and await, and return the PendingLock of the acquire.",
+        Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
+
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics =>
+        ImmutableArray.Create(Rule, WrapperCallRule, AsyncWrapperRule);
 
     public override void Initialize(AnalysisContext context)
     {
@@ -39,14 +52,85 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
     private static void Analyze(OperationAnalysisContext context, INamedTypeSymbol provider)
     {
         var call = (IInvocationOperation)context.Operation;
-        if (call.TargetMethod.Name is "Acquire" or "AcquireAsync" or "TryAcquire" or "TryAcquireAsync"
-            && call.TargetMethod.ContainingType.IsOrInherits(provider)
-            && ArgumentAt(call, 0) is { } request && IsReentrant(request)
-            && !TriesOnce(call)
-            && new HandleFlow(call, context.ContainingSymbol).Escapes())
+        var isDirect = IsAcquire(call.TargetMethod.Name) && call.TargetMethod.ContainingType.IsOrInherits(provider);
+        var isReentrant = isDirect
+            ? ArgumentAt(call, 0) is { } request && IsReentrant(request) && !TriesOnce(call)
+            : CallsReentrantWrapper(call);
+        if (!isReentrant)
+            return;
+        var flow = new HandleFlow(call, context.ContainingSymbol);
+        var rule = isDirect ? Rule : WrapperCallRule;
+        if (flow.Method is { } method && IsAsyncWrapper(method))
         {
-            context.ReportDiagnostic(Diagnostic.Create(Rule, call.Syntax.GetLocation()));
+            if (IsReturnedAsPendingLock(method))
+                return;
+            (rule, flow.ReportsAsyncReturn) = (AsyncWrapperRule, true);
         }
+        if (flow.Escapes())
+            context.ReportDiagnostic(Diagnostic.Create(rule, call.Syntax.GetLocation()));
+    }
+
+    private static bool IsAcquire(string name) => name is "Acquire" or "AcquireAsync" or "TryAcquire" or "TryAcquireAsync";
+
+    /// <summary>
+    /// Returns whether the method is async, and its result can contain a handle. A method that sets an explicit owner
+    /// does not count, because its callers re-enter through that owner.
+    /// </summary>
+    private static bool IsAsyncWrapper(IMethodSymbol method) =>
+        method is { IsAsync: true, ReturnType: INamedTypeSymbol { Name: "Task" or "ValueTask", Arity: 1 } task }
+        && CanContainHandle(task.TypeArguments[0])
+        && !method.SourceNodes<AssignmentExpressionSyntax>().Any(option => option.Left.ToString() == "Owner"
+            && IsInLockRequest(option));
+
+    // The application's own handle class can have a property named Owner too.
+    private static bool IsInLockRequest(AssignmentExpressionSyntax option) => option.Parent?.Parent switch
+    {
+        ObjectCreationExpressionSyntax creation => creation.Type.GetLastToken().Text == "LockRequest",
+        var other => other is ImplicitObjectCreationExpressionSyntax { Parent: ArgumentSyntax or EqualsValueClauseSyntax },
+    };
+
+    private static bool CanContainHandle(ITypeSymbol type) =>
+        type.AllInterfaces.Prepend(type).Any(each => each.Name is "IDisposable" or "IAsyncDisposable")
+        || type.GetMembers().OfType<IFieldSymbol>().Any(field => field.Type.Name == "ILockHandle");
+
+    /// <summary>
+    /// Returns whether a method that returns a <c>PendingLock</c> uses this private async method, as in a decorator.
+    /// The code that awaits that <c>PendingLock</c> can re-enter the lock.
+    /// </summary>
+    private static bool IsReturnedAsPendingLock(IMethodSymbol method) =>
+        method.DeclaredAccessibility == Accessibility.Private
+        && method.ContainingType.GetMembers().OfType<IMethodSymbol>().Any(other => other.ReturnType.IsPendingLock()
+            && other.SourceNodes<SimpleNameSyntax>().Any(name => name.Identifier.Text == method.Name));
+
+    /// <summary>
+    /// Returns whether the call is to a method of the application that returns a <c>PendingLock</c>. Such a wrapper
+    /// counts as reentrant, unless its arguments or its source code show otherwise.
+    /// </summary>
+    private static bool CallsReentrantWrapper(IInvocationOperation call)
+    {
+        var wrapper = call.TargetMethod.OriginalDefinition;
+        if (!wrapper.ReturnType.IsPendingLock() || wrapper.ContainingType.IsPendingLock()
+            || call.Arguments.Any(argument => argument.Parameter?.Type.Name == "LockRequest" && !IsReentrant(argument.Value))
+            || wrapper.SourceNodes<AssignmentExpressionSyntax>().Any(DisablesReentry))
+        {
+            return false;
+        }
+        var acquires = wrapper.SourceNodes<InvocationExpressionSyntax>()
+            .Where(inner => IsAcquire(inner.Expression.GetLastToken().Text)).ToList();
+        return acquires.Count == 0 || !acquires.All(inner => TriesOnce(inner, call));
+    }
+
+    /// <summary>Returns whether an acquire in a wrapper has a timeout of zero in this call of the wrapper.</summary>
+    private static bool TriesOnce(InvocationExpressionSyntax acquire, IInvocationOperation call)
+    {
+        var timeout = acquire.ArgumentList.Arguments
+            .Where((argument, i) => argument.NameColon is { } label ? label.Name.Identifier.Text == "timeout" : i == 1)
+            .FirstOrDefault()?.Expression.ToString();
+        if (timeout is null or "default")
+            return acquire.Expression.GetLastToken().Text.StartsWith("Try", StringComparison.Ordinal);
+        var isReassigned = call.TargetMethod.SourceNodes<AssignmentExpressionSyntax>().Any(each => each.Left.ToString() == timeout);
+        var passed = call.Arguments.FirstOrDefault(argument => !isReassigned && argument.Parameter?.Name == timeout)?.Value;
+        return passed is IDefaultValueOperation { Type.Name: "TimeSpan" } || (passed?.Syntax.ToString() ?? timeout) == "TimeSpan.Zero";
     }
 
     private static IOperation? ArgumentAt(IInvocationOperation call, int position) =>

@@ -12,6 +12,12 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
     private readonly IOperation? function = EnclosingFunction(acquire);
     private readonly List<ILocalSymbol> followed = [];
 
+    /// <summary>The method or local function that contains the acquire. Null in a lambda or an initializer.</summary>
+    public IMethodSymbol? Method => function is null ? member as IMethodSymbol : (function as ILocalFunctionOperation)?.Symbol;
+
+    /// <summary>Whether <see cref="Escapes()"/> also reports a handle that an async method returns.</summary>
+    public bool ReportsAsyncReturn { get; set; }
+
     /// <summary>
     /// Returns whether the handle is stored, captured, returned or passed on, so that other code may use it while the
     /// acquiring code can still re-enter the lock.
@@ -30,6 +36,10 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
             ILocalReferenceOperation target => Escapes(target.Local, assignment),
             _ => assignment.Target is not IDiscardOperation,
         },
+        // Only the method that awaits a PendingLock can re-enter the lock, so a wrapper may pass it on.
+        IArgumentOperation argument when argument.Parameter?.OriginalDefinition.Type.IsPendingLock() == true => false,
+        IReturnOperation when Method is { MethodKind: not MethodKind.PropertyGet } method && method.ReturnType.IsPendingLock() => false,
+        IReturnOperation when ReportsAsyncReturn => true,
         IArgumentOperation argument => !EndsBeforeTheCallReturns(argument),
         // Returning the handle from an async method is safe, because the caller cannot re-enter that method's locks. A
         // return from a lambda is not reported, because its caller is unknown.

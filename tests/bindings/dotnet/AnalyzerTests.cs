@@ -32,7 +32,24 @@ public sealed class AnalyzerTests
     }
 
     private static Task<IReadOnlyList<Diagnostic>> AnalyzeLoopAsync(string body) => AnalyzeAsync($$"""
-        class Worker
+        interface IService { PendingLock<ILockHandle> AcquireAsync(string key); }
+        record Handle(ILockHandle Inner) { public string Owner { get; init; } }
+        class Releaser(Action release) : IDisposable { public void Dispose() => release(); }
+
+        class Service(ILockProvider locks)
+        {
+            public PendingLock<ILockHandle> AcquireAsync(string key, TimeSpan wait = default) => locks.TryAcquireAsync(new(key), wait);
+            public PendingLock<ILockHandle> AlwaysWait(string key, TimeSpan wait) => locks.TryAcquireAsync(key, wait + TimeSpan.FromSeconds(1));
+            public PendingLock<ILockHandle> Forward(LockRequest request) => locks.AcquireAsync(request);
+            public PendingLock<ILockHandle> Alone(string key) => locks.AcquireAsync(new(key) { Reentrant = false });
+            public PendingLock<ILockHandle> Once(string key) => locks.TryAcquireAsync(key);
+            public PendingLock<ILockHandle> Converted(string key) => CoreAsync(key);
+            public PendingLock<ILockHandle> Observed(string key) => ObserveAsync(locks.AcquireAsync(key));
+            async Task<ILockHandle> CoreAsync(string key) => await locks.AcquireAsync(key);
+            async Task<ILockHandle> ObserveAsync(PendingLock<ILockHandle> pending) => await pending;
+        }
+
+        class Worker(Service service, IService hidden)
         {
             static readonly LockRequest Plain = new("k"), Exclusive = new("k") { Reentrant = false };
             ILockHandle field;
@@ -124,6 +141,11 @@ public sealed class AnalyzerTests
     [InlineData("var h = await locks.AcquireAsync(name); _ = Task.Run(h.Dispose);")]
     [InlineData("Task Start() { var h = locks.Acquire(name); return WorkAsync(h); }")]
     [InlineData("IDisposable Enter() => locks.Acquire(name);")]
+    [InlineData("var h = await service.AcquireAsync(name, TimeSpan.FromSeconds(1)); _ = Task.Run(() => h.Dispose());")]
+    [InlineData("_ = WorkAsync(await service.AlwaysWait(name, TimeSpan.Zero));")]
+    [InlineData("_ = WorkAsync(await service.Forward(name));")]
+    [InlineData("_ = WorkAsync(await service.Converted(name));")]
+    [InlineData("_ = WorkAsync(await hidden.AcquireAsync(name).ConfigureAwait(false));")]
     public async Task AHandleThatLeavesItsMethodIsAWarning(string body)
     {
         var problem = Assert.Single(await AnalyzeLoopAsync(body));
@@ -147,6 +169,29 @@ public sealed class AnalyzerTests
     [InlineData("_ = WorkAsync(await locks.AcquireAsync(unknown));")]
     [InlineData("if (await locks.TryAcquireAsync(name) is { } h) _ = WorkAsync(h);")]
     [InlineData("field = await locks.AcquireAsync(name).AsTask();")]
-    [InlineData("async Task<ILockHandle> Enter() => await locks.AcquireAsync(name);")]
+    [InlineData("async Task<ILockHandle> Enter() => await locks.AcquireAsync(Exclusive);")]
+    [InlineData("async Task<ILockHandle> Enter(LockOwner owner) => await locks.AcquireAsync(new(name) { Owner = owner });")]
+    [InlineData("async Task<IDisposable> Read() { using var h = await locks.AcquireAsync(name); return null; }")]
+    [InlineData("PendingLock<ILockHandle> Enter() { var pending = locks.AcquireAsync(name); return pending.ConfigureAwait(false); }")]
+    [InlineData("await using var h = await hidden.AcquireAsync(name); await WorkAsync(h);")]
+    [InlineData("_ = WorkAsync(await hidden.AcquireAsync(name).AsTask());")]
+    [InlineData("_ = WorkAsync(await service.AcquireAsync(name));")]
+    [InlineData("_ = WorkAsync(await service.AcquireAsync(name, TimeSpan.Zero));")]
+    [InlineData("_ = WorkAsync(await service.Forward(Exclusive));")]
+    [InlineData("_ = WorkAsync(await service.Alone(name));")]
+    [InlineData("_ = WorkAsync(await service.Once(name));")]
     public async Task AHandleThatStaysOrDoesNotLendIsAccepted(string body) => Assert.Empty(await AnalyzeLoopAsync(body));
+
+    [Theory]
+    [InlineData("async Task<ILockHandle> Enter() => await locks.AcquireAsync(name);")]
+    [InlineData("async ValueTask<IAsyncDisposable> Enter() { var h = await hidden.AcquireAsync(name); return h; }")]
+    [InlineData("async Task<Handle> Enter() => await locks.AcquireAsync(name) is { } h ? new Handle(h) { Owner = name } : null;")]
+    [InlineData("async Task<Releaser> Enter() { var h = await locks.AcquireAsync(name); return new(() => h.Dispose()); }")]
+    [InlineData("async Task<(bool, ILockHandle)> Enter() => (true, await locks.AcquireAsync(name));")]
+    public async Task AnAsyncWrapperIsAdvisedToReturnThePendingLock(string body)
+    {
+        var problem = Assert.Single(await AnalyzeLoopAsync(body));
+        Assert.Equal(("PAWL003", DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
+        Assert.Matches("waits for its own lock.*return the PendingLock", problem.GetMessage());
+    }
 }
