@@ -40,9 +40,26 @@ var app = builder.Build();
 app.MapGet("/invoices", (IBackgroundJobClient jobs) => jobs.Enqueue<InvoiceJob>(job => job.RunAsync(default)));
 app.MapGet("/succeeded", (JobStorage jobs) => jobs.GetMonitoringApi().SucceededListCount());
 app.MapGet("/test-report", () => new ReportTests().BuildsTheReport());
+app.MapGet("/depose", (Pawl.ILockAdmin admin) => admin.ForceReleaseAsync("lock:outbox"));
 app.MapPawlDashboard("/locks").AllowAnonymous();
 """
 OTHER_SERVICES = """builder.Services.AddSingleton<DistributedLockService>().AddControllers();
+if (builder.Configuration["Import"] is not null)
+    builder.Services.AddHostedService<Import>();
+"""
+# Sells two carts. The first loses its lock when its product has been read.
+IMPORT = """using Pawl;
+class Import(IServiceScopeFactory scopeFactory, ILockAdmin admin, ILogger<Import> logger) : BackgroundService
+{
+    protected override async Task ExecuteAsync(CancellationToken ct)
+    {
+        foreach (var cart in new Cart[] { new(["tea"]), new(["cup"]) }) { EXAMPLE }
+        logger.LogInformation("Imported the carts");
+    }
+
+    void LoseTea(IServiceScope scope) => scope.ServiceProvider.GetRequiredService<ShopDb>()
+        .ChangeTracker.Tracked += (_, _) => admin.ForceReleaseAsync("lock:stock:tea").Wait();
+}
 """
 # Only the lock prevents a second order. All requests pass the same `owner`.
 SERVICE_CALLER = """using Microsoft.AspNetCore.Mvc;
@@ -113,6 +130,8 @@ def command(feed, tmp_path_factory):
     (folder / "Service.cs").write_text(service)
     caller = documented("lockService.", "docs/migration.md")
     (folder / "Caller.cs").write_text(SERVICE_CALLER.replace("EXAMPLE", caller))
+    step = replace_once(documented("scopeFactory."), "var locks", "LoseTea(scope); var locks")
+    (folder / "Import.cs").write_text(IMPORT.replace("EXAMPLE", step))
     app = dotnet_sdk.Application(
         folder, feed, changed(program), ["Pawl.AspNetCore", "Pawl.Scheduling"]
     )
@@ -242,6 +261,22 @@ def test_report_and_leader_run_on_one_instance_and_show_in_the_dashboard(apps):
         line for app in apps for line in re.findall("Built the report.*", app.log.read_text())
     ]
     assert len(reports) == len(set(reports))
+
+
+def test_background_loops_continue_after_a_lost_lock(command, redis, tmp_path):
+    with running_app([*command, "--Import=on"], redis, tmp_path / "log", cwd=tmp_path) as app:
+        await_logged("Imported the carts", 1, app)
+        assert n_logged("The cart was not sold", app) == 1
+        assert counts(tmp_path) == {"tea": 5, "cup": 19, "orders": 0}
+
+        await_logged("Polling the outbox", 1, app)
+        with Job(redis, name="lock:outbox") as other_leader:
+            await_true(lambda: n_waiters(redis, "lock:outbox"), "a standby", DEADLINE_S)
+            assert reply(curl(app.port, "/depose")) == (200, "true")
+            other_leader.token()
+            polls = n_logged("Polling the outbox", app)
+            other_leader.finish()
+        await_logged("Polling the outbox", polls + 2, app)
 
 
 def test_report_runs_by_hand_and_in_a_test(apps):

@@ -68,6 +68,26 @@ public sealed class MigrationPorts : IDisposable
     });
 
     [Theory(Explicit = true)]
+    [InlineData(Port.DistributedLockRedis, "")]
+    [InlineData(Port.RedLock, "redlock:")]
+    public Task ALoopContinuesAfterALostLock(Port port, string prefix) => SideBySide(port, async app =>
+    {
+        var id = Guid.NewGuid();
+        app.Work = async () => Assert.True(await app.Multiplexer.GetDatabase().KeyDeleteAsync($"{prefix}lock:order:{id}"));
+        await app.OrderAsync(id);
+        await app.OrderAsync(id);
+        Assert.Equal(2, app.Submitted);
+    });
+
+    [Fact(Explicit = true)]
+    public async Task ThePortOfRedLockDoesNotHideAWrongPassword()
+    {
+        using var app = new Application(Port.RedLock, isPorted: true, server, database);
+        server.Send("CONFIG SET requirepass x");
+        await Assert.ThrowsAsync<LockAccessDeniedException>(() => app.OrderAsync(Guid.NewGuid()));
+    }
+
+    [Theory(Explicit = true)]
     [InlineData(Port.SetNx, true)]
     [InlineData(Port.ExpiringKey, true)]
     [InlineData(Port.DistributedLockRedis, false)]
@@ -233,9 +253,9 @@ public sealed class MigrationPorts : IDisposable
             {
                 await locks.TryRunAsync(request, ct => SubmitAsync(id, ct), TimeSpan.FromSeconds(1));
             }
-            catch (LockStoreException error)
+            catch (PawlException error) when (error is LockLostException or LockStoreException { IsTransient: true })
             {
-                logger.LogWarning(error, "Order {Id} was not submitted", id);
+                logger.LogWarning(error, "Order {Id} may not have been submitted", id);
             }
         }
 
