@@ -1,4 +1,4 @@
-"""Middleware for FastAPI, Starlette and other ASGI frameworks."""
+"""Middleware for FastAPI and Starlette."""
 
 import inspect
 from collections.abc import Awaitable, Callable, Iterator
@@ -16,8 +16,11 @@ __all__ = ["ErrorMiddleware"]
 class ErrorMiddleware:
     """Converts lock errors to HTTP responses, with the exception's http_status.
 
-    Install it with `app.add_middleware(pawl.asgi.ErrorMiddleware)`, after any other middleware. If
-    a lock is lost before the response starts, the client gets 503. If it is lost during the
+    Install it with `app.add_middleware(pawl.asgi.ErrorMiddleware)`, after any middleware that
+    commits. Add CORSMiddleware after it, or a browser hides these responses from a page on another
+    origin.
+
+    If a lock is lost before the response starts, the client gets 503. If it is lost during the
     response, the response is aborted. Once the response looks complete to the client, a loss is
     only logged and counted.
     """

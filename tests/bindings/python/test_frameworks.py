@@ -101,6 +101,17 @@ def app():
     return app
 
 
+def test_fastapi_409_has_cors_headers_in_the_documented_order(client, app):
+    from fastapi.middleware.cors import CORSMiddleware
+    from fastapi.testclient import TestClient
+
+    app.add_middleware(CORSMiddleware, allow_origins=["*"])
+    app.get("/")(lambda: client.lock("k", wait=0).acquire())
+    client.lock("k").acquire()
+    response = TestClient(app).get("/", headers={"Origin": "http://shop.test"})
+    assert (response.status_code, response.headers["Access-Control-Allow-Origin"]) == (409, "*")
+
+
 @pytest.mark.parametrize("has_handler", [False, True])
 def test_fastapi_fails_after_a_loss_that_the_endpoint_ignores(client, app, has_handler):
     from fastapi import Depends, Response
