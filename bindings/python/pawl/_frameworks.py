@@ -49,14 +49,15 @@ def _frames_of_sync_dependency(frame: FrameType | None) -> list[FrameType]:
     """Return the calling generator frames if they are a synchronous FastAPI dependency, else [].
 
     Such a dependency is recognized by its call stack: FastAPI wraps the generator with contextlib,
-    and enters it on a worker thread of AnyIO.
+    and enters it on a worker thread of AnyIO. A context manager that decorates a function is called
+    from another frame of contextlib. It ends when that function returns, so it is no dependency.
     """
     generators, is_wrapped = [], False
     while frame:
         package = frame.f_globals.get("__name__", "").partition(".")[0]
         if frame.f_code.co_flags & inspect.CO_GENERATOR:
             generators.append(frame)
-        elif package != "contextlib":
+        elif package != "contextlib" or frame.f_code.co_name not in ("__enter__", "enter_context"):
             return generators if is_wrapped and package == "anyio" else []
         is_wrapped, frame = package == "contextlib", frame.f_back
     return []

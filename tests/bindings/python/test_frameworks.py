@@ -164,6 +164,37 @@ def test_fastapi_refuses_only_a_block_around_the_yield_of_a_def_dependency(clien
     assert get_statuses(app, ["/lock_before_and_after"]) == [200]
 
 
+def test_fastapi_runs_a_function_that_a_context_manager_decorates(client, app):
+    from fastapi import BackgroundTasks, Depends
+
+    was_free = []
+
+    @contextlib.contextmanager
+    def locked():
+        with client.lock("k"):
+            yield
+
+    @contextlib.contextmanager
+    def nested():
+        with locked():
+            yield
+
+    def work():
+        was_free.append(is_free(client, "k"))
+
+    def call_before_yield():
+        locked()(work)()
+        yield
+
+    @app.get("/", dependencies=[Depends(locked()(work)), Depends(call_before_yield)])
+    def add_tasks(tasks: BackgroundTasks):
+        tasks.add_task(locked()(work))
+        tasks.add_task(nested()(work))
+
+    assert get_statuses(app, ["/"]) == [200]
+    assert was_free == [False] * 4
+
+
 @pytest.mark.parametrize("copies_scope", [False, True])
 def test_decorated_endpoint_is_refused_below_a_mount_and_in_a_class(client, app, copies_scope):
     from fastapi import FastAPI
