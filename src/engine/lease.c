@@ -370,8 +370,12 @@ void pawli_lease_lose(struct pawli_part *part, int reason)
 
 void pawli_leases_mark_unconfirmed(struct pawl_client *client, const char *reason)
 {
-    FOR_EACH (struct pawli_lease, lease, &client->leases, link)
+    int64_t now_ns = pawli_boot_ns();
+
+    FOR_EACH (struct pawli_lease, lease, &client->leases, link) {
         atomic_store(&lease->doubt, reason);
+        lease->doubted_ns = now_ns;
+    }
 }
 
 void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event event)
@@ -486,7 +490,11 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
     if (result == 0) {
         event.kind = PAWLI_LEASE_RENEWED;
         event.exact = record_confirmation(lease, sent_ns);
-        atomic_store(&lease->doubt, NULL);
+        /* The store may have run an older renewal before the event that caused the doubt, so its
+         * reply does not show that the lock still exists. The state machine then renews again at
+         * once. After a freeze, frozen_ns() keeps reporting the doubt until a newer request. */
+        if (sent_ns > lease->doubted_ns)
+            atomic_store(&lease->doubt, NULL);
     } else if (pawl_is_lost(result)) {
         event.kind = PAWLI_LEASE_REFUSED;
     }
@@ -519,6 +527,7 @@ void pawli_leases_send_renewals(struct pawl_client *client)
         struct pawli_part *part = pawli_part_ref(first_part(lease)->stored);
         int rc;
 
+        lease->doubted_ns = 0;
         lease->n_nested_sent = lease->n_nested;
         pawli_loop_timer_clear(client->loop, &lease->count_timer);
         lease->renewal = prepare_renewal(part, lease->fsm.lease_ms);

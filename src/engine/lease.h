@@ -115,7 +115,7 @@ struct pawli_lease {
     atomic_bool auto_renew;
     /* Why the lock may have ended early, such as a clock jump, or NULL. If the lease is being
      * renewed, pawl_lock_check() returns PAWL_EUNCONFIRMED with this text until a renewal
-     * succeeds. */
+     * succeeds that was sent after the doubt arose. */
     _Atomic(const char *) doubt;
     /* pawl_lock_check() posts `wake` to make the loop report an expiry or renew the lease. The flag
      * keeps the task from being queued twice. */
@@ -138,6 +138,9 @@ struct pawli_lease {
     /* Triggers a renewal that updates the re-entry count in the store. Set while n_nested differs
      * from n_nested_sent. */
     struct pawli_timer count_timer;
+    /* When the backend last reported a doubt. The start of a renewal resets it to 0, because a
+     * coarse clock can show the same time for the doubt and for the renewal that follows it. */
+    int64_t doubted_ns;
     int64_t granted_ns;
     int64_t requested_until_ns; /* latest expiry that a renewal or extend asked for */
     int64_t round_trip_ns;      /* duration of the last request that confirmed the lease */

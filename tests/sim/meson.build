@@ -26,7 +26,7 @@ test('sim-long', sim,
   suite: ['sim', 'slow'],
   timeout: 600)
 
-foreach name : ['carts', 'handoff']
+foreach name : ['carts', 'handoff', 'unconfirmed']
   test('sim-' + name,
     executable('test_' + name, 'test_' + name + '.c',
       objects: sim.extract_objects(sim_world),
