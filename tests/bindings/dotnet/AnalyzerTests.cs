@@ -34,9 +34,9 @@ public sealed class AnalyzerTests
     private static Task<IReadOnlyList<Diagnostic>> AnalyzeLoopAsync(string body) => AnalyzeAsync($$"""
         interface IService { PendingLock<ILockHandle> AcquireAsync(string key); }
         record Handle(ILockHandle Inner) { public string Owner { get; init; } }
-        class Releaser(Action release) : IDisposable { public void Dispose() => release(); }
+        record Releaser(Action release) : IDisposable { public void Dispose() => release(); }
 
-        class Service(ILockProvider locks)
+        record Service(ILockProvider locks)
         {
             public PendingLock<ILockHandle> AcquireAsync(string key, TimeSpan wait = default) => locks.TryAcquireAsync(new(key), wait);
             public PendingLock<ILockHandle> AlwaysWait(string key, TimeSpan wait) => locks.TryAcquireAsync(key, wait + TimeSpan.FromSeconds(1));
@@ -49,7 +49,7 @@ public sealed class AnalyzerTests
             async Task<ILockHandle> ObserveAsync(PendingLock<ILockHandle> pending) => await pending;
         }
 
-        class Worker(Service service, IService hidden)
+        record Worker(Service service, IService hidden)
         {
             static readonly LockRequest Plain = new("k"), Exclusive = new("k") { Reentrant = false };
             ILockHandle field;
