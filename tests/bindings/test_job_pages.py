@@ -31,7 +31,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("nuget")]
 
 DEADLINE_S = 120
 BUILD_LINE = "var app = builder.Build();"
-LONG_WAIT = "builder.Services.Configure<Pawl.PawlOptions>(o => o.WaitTimeout *= 30);\n"
+LONG_WAIT = """builder.Services.Configure<Pawl.PawlOptions>(o => o.WaitTimeout = TimeSpan.FromSeconds(150));
+"""
 HANGFIRE = """builder.Services.AddHangfire(hangfire => hangfire.UseInMemoryStorage()
     .UseFilter(new AutomaticRetryAttribute { DelaysInSeconds = [0] }));
 if (builder.Configuration["Hangfire"] is not null)
