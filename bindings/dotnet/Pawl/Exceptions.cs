@@ -59,7 +59,7 @@ public sealed class LockBusyException(string message, Exception? innerException 
     /// </remarks>
     internal static LockBusyException BehindParallelTask(LockRequest request) => For(request, "another task or scope of the same request"
         + " or job holds it. A call does not re-enter after an async helper has returned the handle, or after a yield return."
-        + " Let such a helper return the PendingLock without async, or pass the holder's Owner");
+        + " Let such a helper return the PendingLock without async");
 
     /// <summary>
     /// Creates the exception for a caller that waited for a lock of its own request or job, which it could not
