@@ -59,15 +59,12 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         if (!isReentrant)
             return;
         var flow = new HandleFlow(call, context.ContainingSymbol);
-        var rule = isDirect ? Rule : WrapperCallRule;
-        if (flow.Method is { } method && IsAsyncWrapper(method))
-        {
-            if (IsReturnedAsPendingLock(method))
-                return;
-            (rule, flow.ReportsAsyncReturn) = (AsyncWrapperRule, true);
-        }
+        if (flow.Method is { ReturnType: INamedTypeSymbol task } method && IsAsyncWrapper(method))
+            flow.AsyncResult = task.TypeArguments[0];
         if (flow.Escapes())
-            context.ReportDiagnostic(Diagnostic.Create(rule, call.Syntax.GetLocation()));
+            context.ReportDiagnostic(Diagnostic.Create(isDirect ? Rule : WrapperCallRule, call.Syntax.GetLocation()));
+        else if (flow.IsReturned && !IsReturnedAsPendingLock(flow.Method!))
+            context.ReportDiagnostic(Diagnostic.Create(AsyncWrapperRule, call.Syntax.GetLocation()));
     }
 
     private static bool IsAcquire(string name) => name is "Acquire" or "AcquireAsync" or "TryAcquire" or "TryAcquireAsync";
@@ -110,14 +107,28 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
     {
         var wrapper = call.TargetMethod.OriginalDefinition;
         if (!wrapper.ReturnType.IsPendingLock() || wrapper.ContainingType.IsPendingLock()
-            || call.Arguments.Any(argument => argument.Parameter?.Type.Name == "LockRequest" && !IsReentrant(argument.Value))
-            || wrapper.SourceNodes<AssignmentExpressionSyntax>().Any(DisablesReentry))
+            || call.Arguments.Any(argument => argument.Parameter?.Type.Name == "LockRequest" && !IsReentrant(argument.Value)))
         {
             return false;
         }
         var acquires = wrapper.SourceNodes<InvocationExpressionSyntax>()
             .Where(inner => IsAcquire(inner.Expression.GetLastToken().Text)).ToList();
-        return acquires.Count == 0 || !acquires.All(inner => TriesOnce(inner, call));
+        if (acquires.Count == 0)
+            return !wrapper.SourceNodes<AssignmentExpressionSyntax>().Any(DisablesReentry);
+        return !acquires.All(inner => TriesOnce(inner, call) || DisablesReentry(inner, wrapper));
+    }
+
+    /// <summary>Returns whether an acquire in a wrapper turns re-entry off, itself or in a variable that it uses.</summary>
+    private static bool DisablesReentry(InvocationExpressionSyntax acquire, IMethodSymbol wrapper)
+    {
+        var arguments = acquire.ArgumentList.DescendantNodes().ToList();
+        var names = arguments.OfType<IdentifierNameSyntax>().Select(name => name.Identifier.Text).ToList();
+        var locals = wrapper.SourceNodes<VariableDeclaratorSyntax>().Where(local => names.Contains(local.Identifier.Text));
+        var members = names.SelectMany(name => wrapper.ContainingType.GetMembers(name));
+        return arguments
+            .Concat(locals.SelectMany(local => local.DescendantNodes()))
+            .Concat(members.SelectMany(member => member.SourceNodes<SyntaxNode>()))
+            .OfType<AssignmentExpressionSyntax>().Any(DisablesReentry);
     }
 
     /// <summary>Returns whether an acquire in a wrapper has a timeout of zero in this call of the wrapper.</summary>
@@ -126,8 +137,12 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         var timeout = acquire.ArgumentList.Arguments
             .Where((argument, i) => argument.NameColon is { } label ? label.Name.Identifier.Text == "timeout" : i == 1)
             .FirstOrDefault()?.Expression.ToString();
+        // A TryAcquire of the wrapper's own class may wait although it takes no timeout.
         if (timeout is null or "default")
-            return acquire.Expression.GetLastToken().Text.StartsWith("Try", StringComparison.Ordinal);
+        {
+            return acquire.Expression is MemberAccessExpressionSyntax { Expression: not ThisExpressionSyntax } access
+                && access.Name.Identifier.Text.StartsWith("Try", StringComparison.Ordinal);
+        }
         var isReassigned = call.TargetMethod.SourceNodes<AssignmentExpressionSyntax>().Any(each => each.Left.ToString() == timeout);
         var passed = call.Arguments.FirstOrDefault(argument => !isReassigned && argument.Parameter?.Name == timeout)?.Value;
         return passed is IDefaultValueOperation { Type.Name: "TimeSpan" } || (passed?.Syntax.ToString() ?? timeout) == "TimeSpan.Zero";

@@ -15,8 +15,13 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
     /// <summary>The method or local function that contains the acquire. Null in a lambda or an initializer.</summary>
     public IMethodSymbol? Method => function is null ? member as IMethodSymbol : (function as ILocalFunctionOperation)?.Symbol;
 
-    /// <summary>Whether <see cref="Escapes()"/> also reports a handle that an async method returns.</summary>
-    public bool ReportsAsyncReturn { get; set; }
+    /// <summary>
+    /// The result type of an async method that may return the handle. If it is set, a handle that becomes part of the
+    /// result sets <see cref="IsReturned"/>, and does not count as escaping.
+    /// </summary>
+    public ITypeSymbol? AsyncResult { get; set; }
+
+    public bool IsReturned { get; private set; }
 
     /// <summary>
     /// Returns whether the handle is stored, captured, returned or passed on, so that other code may use it while the
@@ -34,13 +39,13 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         IAssignmentOperation assignment when assignment.Value == value => assignment.Target switch
         {
             ILocalReferenceOperation target => Escapes(target.Local, assignment),
-            _ => assignment.Target is not IDiscardOperation,
+            _ => assignment.Target is not IDiscardOperation && !NoteIfReturned(value),
         },
         // Only the method that awaits a PendingLock can re-enter the lock, so a wrapper may pass it on.
         IArgumentOperation argument when argument.Parameter?.OriginalDefinition.Type.IsPendingLock() == true => false,
         IReturnOperation when Method is { MethodKind: not MethodKind.PropertyGet } method && method.ReturnType.IsPendingLock() => false,
-        IReturnOperation when ReportsAsyncReturn => true,
-        IArgumentOperation argument => !EndsBeforeTheCallReturns(argument),
+        IReturnOperation when NoteIfReturned(value) => false,
+        IArgumentOperation argument => !EndsBeforeTheCallReturns(argument) && !NoteIfReturned(value),
         // Returning the handle from an async method is safe, because the caller cannot re-enter that method's locks. A
         // return from a lambda is not reported, because its caller is unknown.
         IReturnOperation exit => exit.Kind == OperationKind.YieldReturn || function switch
@@ -48,7 +53,8 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
             ILocalFunctionOperation local => !local.Symbol.IsAsync,
             _ => function is null && member is not IMethodSymbol { IsAsync: true },
         },
-        IMethodReferenceOperation or ITupleOperation or IArrayInitializerOperation or ISymbolInitializerOperation => true,
+        IMethodReferenceOperation or ITupleOperation or IArrayInitializerOperation or ISymbolInitializerOperation =>
+            !NoteIfReturned(value),
         _ => false,
     };
 
@@ -62,8 +68,18 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         var own = uses.Where(use => EnclosingFunction(use) == function).ToList();
         if (own.Any(use => AlwaysDisposes(use, local, origin)))
             return false;
-        var isCaptured = own.Count < uses.Count;
+        var isCaptured = uses.Except(own).Any(use => !NoteIfReturned(use));
         return isCaptured || own.Any(Escapes);
+    }
+
+    /// <summary>Returns whether the use is in a return statement, or creates an object of the result type.</summary>
+    private bool NoteIfReturned(IOperation use)
+    {
+        var isReturned = AsyncResult is not null && Ancestors(use).Any(step => EnclosingFunction(step) == function
+            && (step is IReturnOperation || (step is IObjectCreationOperation { Type: INamedTypeSymbol type }
+                && type.SelfAndBaseTypes().Concat(type.AllInterfaces).Any(AsyncResult.Is))));
+        IsReturned |= isReturned;
+        return isReturned;
     }
 
     /// <summary>

@@ -43,6 +43,11 @@ public sealed class AnalyzerTests
             public PendingLock<ILockHandle> Forward(LockRequest request) => locks.AcquireAsync(request);
             public PendingLock<ILockHandle> Alone(string key) => locks.AcquireAsync(new(key) { Reentrant = false });
             public PendingLock<ILockHandle> Once(string key) => locks.TryAcquireAsync(key);
+            static readonly LockRequest Exclusive = new("k") { Reentrant = false };
+            public PendingLock<ILockHandle> FromField() => locks.AcquireAsync(Exclusive);
+            public PendingLock<ILockHandle> Either(bool alone) => alone ? locks.AcquireAsync(new("k") { Limit = 3 }) : locks.AcquireAsync("k");
+            public PendingLock<ILockHandle> TryAcquireAsync(string key) => locks.TryAcquireAsync(key, TimeSpan.FromSeconds(1));
+            public PendingLock<ILockHandle> Order(string id) => TryAcquireAsync("order:" + id);
             public PendingLock<ILockHandle> Converted(string key) => CoreAsync(key);
             public PendingLock<ILockHandle> Observed(string key) => ObserveAsync(locks.AcquireAsync(key));
             async Task<ILockHandle> CoreAsync(string key) => await locks.AcquireAsync(key);
@@ -146,6 +151,9 @@ public sealed class AnalyzerTests
     [InlineData("_ = WorkAsync(await service.Forward(name));")]
     [InlineData("_ = WorkAsync(await service.Converted(name));")]
     [InlineData("_ = WorkAsync(await hidden.AcquireAsync(name).ConfigureAwait(false));")]
+    [InlineData("_ = WorkAsync(await service.Either(false));")]
+    [InlineData("_ = WorkAsync(await service.Order(name));")]
+    [InlineData("async Task<IDisposable> Open() { var h = await locks.AcquireAsync(name); _ = Task.Run(() => h.Dispose()); return null; }")]
     public async Task AHandleThatLeavesItsMethodIsAWarning(string body)
     {
         var problem = Assert.Single(await AnalyzeLoopAsync(body));
@@ -180,6 +188,7 @@ public sealed class AnalyzerTests
     [InlineData("_ = WorkAsync(await service.Forward(Exclusive));")]
     [InlineData("_ = WorkAsync(await service.Alone(name));")]
     [InlineData("_ = WorkAsync(await service.Once(name));")]
+    [InlineData("_ = WorkAsync(await service.FromField());")]
     public async Task AHandleThatStaysOrDoesNotLendIsAccepted(string body) => Assert.Empty(await AnalyzeLoopAsync(body));
 
     [Theory]
@@ -188,6 +197,7 @@ public sealed class AnalyzerTests
     [InlineData("async Task<Handle> Enter() => await locks.AcquireAsync(name) is { } h ? new Handle(h) { Owner = name } : null;")]
     [InlineData("async Task<Releaser> Enter() { var h = await locks.AcquireAsync(name); return new(() => h.Dispose()); }")]
     [InlineData("async Task<(bool, ILockHandle)> Enter() => (true, await locks.AcquireAsync(name));")]
+    [InlineData("async Task<Handle> Enter() { var own = new Handle(await locks.AcquireAsync(name)); return own; }")]
     public async Task AnAsyncWrapperIsAdvisedToReturnThePendingLock(string body)
     {
         var problem = Assert.Single(await AnalyzeLoopAsync(body));
