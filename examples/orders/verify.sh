@@ -197,7 +197,7 @@ timeline()
 order=verify-$$-$(date +%s)
 before=$(stock)
 [ -n "$before" ] || fail "no reply from port $port"
-[ "$before" -gt 0 ] || fail "the stock is sold out. To restock, restart the demo:
+[ "$before" -gt 0 ] || fail "the stock is sold out. To restock, restart the demo with the same options:
   ./dev stop; PAWL_ORDERS_STOCK=default=100 ./dev run"
 submit_all
 after=$(stock)

@@ -50,7 +50,8 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
     if (backend == NULL)
         return pawli_fail(PAWL_EURL,
                           "url: this libpawl was built without %s://. ZooKeeper is not available "
-                          "on Windows; otherwise enable the Meson option of that name",
+                          "on Windows; otherwise install the development package of that store's "
+                          "client library, and build pawl again",
                           url->scheme->name);
     rc = pawli_url_apply_options(url, &all);
     is_default.command_timeout = all.command_timeout_ms == 0;

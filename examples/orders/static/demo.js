@@ -25,9 +25,10 @@ const TEXT = {
   overlap: ["Critical sections overlapped: the lock is off, or the hosts' clocks differ.",
     "临界区发生重叠：未启用锁，或各主机时钟不一致。"],
   oversold: ["The order was created more than once.", "订单被重复创建。"],
-  soldOut: [`Sold out: there is not enough stock. To restock, restart the demo:${RESTOCK}` +
+  soldOut: ["Sold out: there is not enough stock. " +
+    `To restock, restart the demo with the same options:${RESTOCK}` +
     `With Docker, reset its data instead:${RESET_COMPOSE}`,
-    `库存已售完。要补货，请重启演示：${RESTOCK}使用 Docker 时，请改为重置演示数据：${RESET_COMPOSE}`],
+    `库存已售完。要补货，请用原来的选项重启演示：${RESTOCK}使用 Docker 时，请改为重置演示数据：${RESET_COMPOSE}`],
   failed: ["A request failed: ", "请求失败："],
   note: ["Times are measured by the instances. Each holder simulates 20 ms of work. " +
     "Over HTTP/1.1, a browser sends six requests at a time.",
