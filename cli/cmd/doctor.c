@@ -54,8 +54,6 @@ static struct {
     json_t *last;
     const char *section;
     enum level worst;
-    const char *headline; /* the finding that the summary tells the user to start with */
-    bool keep_headline;
 } report;
 
 static void report_section(const char *id, const char *title)
@@ -77,11 +75,8 @@ __attribute__((format(printf, 3, 4))) static void report_add(enum level level, c
     va_start(ap, format);
     text = format_text_va(format, ap);
     va_end(ap);
-    if (level > report.worst) {
+    if (level > report.worst)
         report.worst = level;
-        if (!report.keep_headline)
-            report.headline = text;
-    }
     report.last = json_pack("{s:s,s:s,s:s,s:o*,s:s}", "step", report.section, "id", id, "severity",
                             levels[level].json_name, "message", json_string(text), "fix", "");
     (void)json_array_append_new(report.findings, report.last);
@@ -147,8 +142,7 @@ static int report_finish(void)
         json_print(
             json_pack("{s:s,s:O}", "worst", levels[worst].json_name, "findings", report.findings));
     else if (worst >= LEVEL_WARN)
-        (void)printf(_("\nResult: %s; start with: %s\n"), i18n_translate(levels[worst].label),
-                     report.headline);
+        (void)printf(_("\nResult: %s\n"), i18n_translate(levels[worst].label));
     else if (worst == LEVEL_SKIPPED)
         (void)printf("\n%s\n", _("Result: no problem found, but some checks could not be run"));
     else
@@ -611,12 +605,8 @@ static void run_checks(const char *name, unsigned flags, bool has_symptom)
         report_add(LEVEL_OK, "connected", _("connected and authenticated"));
     else
         report_error(rc);
-    if (store != NULL && name != NULL) {
+    if (store != NULL && name != NULL)
         check_lock(client, name, has_symptom);
-        /* The user asked about this lock. If it has a problem, the summary names that problem even
-         * if a worse one is found in the store afterwards. */
-        report.keep_headline = report.worst >= LEVEL_WARN;
-    }
     if (store != NULL)
         report_add_store(store);
     pawl_report_free(store);

@@ -3,6 +3,7 @@
 import contextlib
 import itertools
 import socket
+import re
 import time
 
 import pytest
@@ -76,7 +77,7 @@ def test_two_primaries_grant_nothing(pair):
         slow.change = lambda _, to_server, data: time.sleep(0.1 * to_server) or data
         assert "two primaries" in try_lock(hosts(pair[0], slow) + QUICK, code=UNREACHABLE).err
     done = pawl(hosts(*pair), "doctor")
-    assert done.code != 0 and "found two primaries" in done.text.partition("start with:")[2]
+    assert done.code != 0 and re.search("FAIL: .*found two primaries", done.text)
     assert [server("DBSIZE") for server in pair] == [0, 0]
 
 
@@ -234,7 +235,7 @@ def test_balancer_over_replicas_serves_every_try_lock(pair, tmp_path):
 def test_doctor_finds_a_balancer_over_two_primaries(pair, tmp_path):
     pair[1]("REPLICAOF", "NO", "ONE")
     with haproxy(tmp_path, "roundrobin", *pair) as url:
-        assert "reach different primaries" in pawl(url, "doctor").text.partition("start with:")[2]
+        assert re.search("FAIL: .*reach different primaries", pawl(url, "doctor").text)
 
 
 def test_try_lock_outlasts_failed_connections():

@@ -234,7 +234,8 @@ def test_refused_writes_are_the_headline():
         with Redis() as redis:
             redis("CONFIG", "SET", name, value)
             done = pawl(redis, "doctor")
-            assert done.code == 2 and f"start with: the server refuses to write: {word}" in done.out
+            assert done.code == 2 and f"FAIL: the server refuses to write: {word}" in done.out
+            assert done.out.endswith("\nResult: FAIL\n")
 
 
 def test_flushes_and_evictions_are_reported(redis):
@@ -374,7 +375,7 @@ def test_dead_and_stopped_holders_are_reported():
         with started(redis, "run", "k", "--", "sh", "-c", f"echo $$ >{pid}; kill -STOP $$"):
             job = int(await_text(pid))
             await_true(lambda: state_of(job) == "T", "stopped")
-            assert f"start with: process {job} is stopped" in pawl(redis, "doctor", "k").out
+            assert f"WARN: process {job} is stopped" in pawl(redis, "doctor", "k").out
             assert f"(process {job} is stopped)" in pawl(redis, "show", "k").out
             found = [f for f in diagnose(redis, "k") if f["id"] == "stopped"]
             assert found[0]["severity"] == "warn" and f"kill -CONT {job}" in found[0]["fix"], found
