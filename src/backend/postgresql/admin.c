@@ -358,6 +358,18 @@ static void check_vacuum(const struct session *s, struct pawli_report *report)
         N_("the size of pawl.entry and its indexes is %s kB"), text_of(s, "size_kb"));
 }
 
+/* Replaces check_commit() in a diagnosis that must not write. */
+static void check_write_settings(const struct session *s, int64_t n_standbys,
+                                 struct pawli_report *report)
+{
+    if (is_true(s, "is_read_only"))
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, "write", NULL,
+                         N_("the server refuses to write: %s"), "transaction_read_only = on");
+    else if (n_standbys == 0 && text_of(s, "synchronous_standbys")[0] != '\0')
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, "write", NULL,
+                         N_("grants wait for a synchronous standby, but none is connected"));
+}
+
 static void check_commit(struct session *s, struct pawli_report *report)
 {
     int64_t start_ns = pawli_boot_ns();
@@ -421,7 +433,9 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     }
     PQclear(other.statement.rows);
     check_durability(&s, n_standbys, report);
-    if (can_grant && (report->flags & PAWL_DIAGNOSE_READ_ONLY) == 0)
+    if ((report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0)
+        check_write_settings(&s, n_standbys, report);
+    else if (can_grant)
         check_commit(&s, report);
     return session_close(&s, 0);
 }

@@ -7,6 +7,7 @@ WITH relations AS (
 SELECT
     split_part(current_setting('server_version'), ' ', 1) AS version,
     current_setting('fsync')::boolean AS has_fsync,
+    current_setting('transaction_read_only')::boolean AS is_read_only,
     current_setting('synchronous_standby_names') AS synchronous_standbys,
     coalesce(has_schema_privilege(to_regnamespace('pawl'), 'CREATE'),
              has_database_privilege(current_database(), 'CREATE')) AS may_create,
