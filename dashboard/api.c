@@ -362,6 +362,38 @@ static void print_gauge(FILE *out, const char *name, double value, const char *h
                   name, help, name, name, value);
 }
 
+static void print_failed_check(FILE *out, const char *id)
+{
+    (void)fprintf(out, "pawl_store_check_failed{check=\"%s\"} 1\n", id);
+}
+
+/* A check can fail on several servers, but Prometheus allows each series only once. */
+static bool is_first_failure(const struct pawl_report *report, size_t index)
+{
+    for (size_t i = 0; i <= index; i++)
+        if (report->findings[i]->severity == PAWL_SEVERITY_FAIL &&
+            strcmp(report->findings[i]->id, report->findings[index]->id) == 0)
+            return i == index;
+    return false;
+}
+
+static void print_failed_checks(FILE *out, struct cache *cache)
+{
+    (void)fputs("# HELP pawl_store_check_failed 1 for each store check that fails.\n"
+                "# TYPE pawl_store_check_failed gauge\n",
+                out);
+    pthread_mutex_lock(&cache->mutex);
+    cache_refresh(cache);
+    if (cache->result == PAWL_OK) {
+        for (size_t i = 0; i < cache->report->n_findings; i++)
+            if (is_first_failure(cache->report, i))
+                print_failed_check(out, cache->report->findings[i]->id);
+    } else {
+        print_failed_check(out, pawl_result_name(cache->result));
+    }
+    pthread_mutex_unlock(&cache->mutex);
+}
+
 /* Replies with the totals as Prometheus metrics. Lock names are never used as labels, because that
  * would create an unlimited number of time series. */
 static void reply_metrics(struct http_request *request, const struct cache *cache)
@@ -386,6 +418,7 @@ static void reply_metrics(struct http_request *request, const struct cache *cach
                     "Waiters in the store's queues. More can wait inside the clients.");
         print_gauge(out, "longest_hold_seconds", (double)t.longest_hold_ms / 1000, "Oldest hold.");
         print_gauge(out, "longest_wait_seconds", (double)t.longest_wait_ms / 1000, "Oldest wait.");
+        print_failed_checks(out, &report_cache);
     }
     if (fclose(out) == 0)
         http_reply(request, 200, "text/plain; version=0.0.4; charset=utf-8", text, strlen(text));

@@ -78,6 +78,10 @@ an outage.
 *pawl_store_up*, *pawl_store_scan_seconds*
 	Success and duration of the last scan.
 
+*pawl_store_check_failed*
+	1 for each store check that fails. The label check is its id in
+	*/api/doctor*, or the error code if the checks could not run.
+
 *pawl_store_scan_truncated*
 	1 if the scan stopped at *--max-keys*, or a proxy may hide shards.
 

@@ -251,6 +251,16 @@ def test_viewers_share_one_scan_of_10000_locks(redis, tmp_path):
         assert not re.search("cmdstat_(scan|eval|info)", str(redis("INFO", "all")))
 
 
+def test_check_that_fails_on_several_servers_is_one_series(tmp_path):
+    with sharding_proxy.Redis() as store, Dashboard(tmp_path, store.proxy.url) as board:
+        for shard in store.proxy.shards:
+            shard("CONFIG", "SET", "appendonly", "no")
+        failed = [f["id"] for f in board.api("doctor")["findings"] if f["severity"] == "fail"]
+        assert failed.count("aof") > 1
+        exported = re.findall(r'check_failed\{check="(.*)"\} 1', board.get("/metrics")[1])
+        assert sorted(exported) == sorted(set(failed))
+
+
 def test_locks_of_an_unknown_format_are_counted(redis, tmp_path):
     write_lock_of_newer_format(redis, "newer")
     with Dashboard(tmp_path, redis.url) as board:
