@@ -35,6 +35,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         WaitTimeout = options.WaitTimeout ?? DefaultWaitTimeout;
         Logger = logger ?? NullLogger.Instance;
         Telemetry = Telemetry.For(meterFactory);
+        Telemetry.StartCounters();
         Client = new(url, options, Logger);
         Address = Redact(url);
         SupportsMinHold = (Native.pawl_client_capabilities(Client.Pointer) & Native.CAP_MIN_HOLD) != 0;
@@ -155,6 +156,8 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
             (error as PawlException)?.Provider = this;
             var canceled = error is OperationCanceledException;
             Telemetry.EndWait(wait, canceled ? "canceled" : "error", canceled ? null : error);
+            if (error is LockStoreException)
+                Telemetry.CountStoreError();
             throw;
         }
         finally
@@ -164,6 +167,9 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         }
 
         Telemetry.EndWait(wait, granted ? "acquired" : "busy");
+        // A try that does not wait is expected to find the lock busy, so it is not a timeout.
+        if (!granted && (timeout ?? WaitTimeout) > ReentryFrame.ShortestReentrantTimeout)
+            Telemetry.CountTimeout();
         if (!granted && throwIfBusy)
         {
             var busy = CreateBusyException(request, plan, result.Detail, caller);

@@ -121,7 +121,12 @@ public static class PawlServiceCollectionExtensions
             // Create ContainerRoot now, while `provider` is the root. Some containers build a singleton in the scope
             // that first resolves it, and ContainerRoot would then mistake that scope for the root.
             provider.GetRequiredService<ContainerRoot>();
-            return new ConnectAtStartup(() => Resolve<ILockProvider>(provider, key));
+            return new ConnectAtStartup(() =>
+            {
+                // If the application used the provider before the host started, no metrics listener saw the zeros.
+                Telemetry.For(provider.GetService<IMeterFactory>()).StartCounters();
+                return Resolve<ILockProvider>(provider, key);
+            });
         });
 
         // If the application references Pawl.AspNetCore, register its middleware and filters, so that AddPawl is the

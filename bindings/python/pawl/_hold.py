@@ -60,6 +60,7 @@ class Hold:
     _reentered: Sequence[Hold] = ()  # the enclosing holds that this one re-enters
     _cancel_id: ctypes.c_uint64 | None = None
     _failure: Error | None = None
+    _wait_ms = native.NO_WAIT
     # Called at a loss, to cancel the task of an `async with` block.
     _watcher: Callable[[], None] | None = None
 
@@ -151,7 +152,7 @@ class Hold:
     ) -> tuple[native.Names, native.LockOptions]:
         """Register this hold with its connection. Return the names and options for libpawl."""
         options = native.LockOptions.from_buffer_copy(options)
-        options.wait_ms = options.wait_ms or default_wait_ms
+        self._wait_ms = options.wait_ms = options.wait_ms or default_wait_ms
         if self._needs_events:
             options.on_event, options.on_event_arg = self._connection.on_event, self._id
         if owner:
@@ -412,7 +413,9 @@ class Hold:
 
     def _observe(self, kind: EventKind, seconds: float, error: Error | None) -> None:
         if observer := self._settings.connector.observer:
-            _call_logged("the observer", observer, Event(kind, self.names, seconds, error))
+            timed_out = kind == "busy" and self._wait_ms != native.NO_WAIT
+            event = Event(kind, self.names, seconds, error, timed_out)
+            _call_logged("the observer", observer, event)
 
 
 def check_unreleased(holds: Iterable[Hold]) -> None:

@@ -51,12 +51,14 @@ class Event:
         names: The names of the lock.
         seconds: For "lost" and "released", the time since the grant. Otherwise the time waited.
         error: Why the acquire failed, or why the lock was lost.
+        timed_out: True if a "busy" acquire had a wait time. False for a try that does not wait.
     """
 
     kind: EventKind
     names: tuple[str, ...]
     seconds: float
     error: Error | None = None
+    timed_out: bool = False
 
 
 @dataclass(frozen=True)

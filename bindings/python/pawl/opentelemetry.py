@@ -7,7 +7,7 @@ from typing import Any
 
 from opentelemetry import metrics, trace  # type: ignore
 
-from ._errors import LockLost
+from ._errors import LOSS_REASONS, LockLost, StoreError
 from ._records import Event
 
 __all__ = ["Observer"]
@@ -42,6 +42,16 @@ class Observer:
         )
         self._held = meter.create_up_down_counter("pawl.lock.held", "{lock}", "Unreleased holds")
         self._lost = meter.create_counter("pawl.lock.lost", "{lock}", "Lost locks")
+        self._failures = meter.create_counter(
+            "pawl.lock.wait.failures",
+            "{acquire}",
+            "Acquires that timed out, or got an error from the store",
+        )
+        # Start the counters at zero. Prometheus sees no increase in a series that begins with 1.
+        for reason in LOSS_REASONS.values():
+            self._lost.add(0, {"pawl.loss.reason": reason})
+        for error_type in ("timeout", "store"):
+            self._failures.add(0, {"error.type": error_type})
 
     def __call__(self, event: Event) -> None:
         if event.kind == "lost" and isinstance(event.error, LockLost):
@@ -54,6 +64,10 @@ class Observer:
         else:
             if event.kind == "acquired":
                 self._held.add(1)
+            elif event.timed_out:
+                self._failures.add(1, {"error.type": "timeout"})
+            elif isinstance(event.error, StoreError):
+                self._failures.add(1, {"error.type": "store"})
             self._wait.record(event.seconds, {"pawl.outcome": event.kind})
             self._record_span("pawl.acquire", event, event.kind)
 

@@ -33,8 +33,11 @@ public sealed class TelemetryTests
         await Eventually(() =>
         {
             metrics.Clear();
-            return meters.ForceFlush() && metrics.Any(metric => metric.Name == "pawl.lock.lost");
+            return meters.ForceFlush() && metrics.SelectMany(Describe).Contains("pawl.lock.lost exclusive revoked = 1");
         });
+        var points = metrics.SelectMany(Describe).ToList();
+        // Three modes with six reasons each start at zero.
+        Assert.Equal(17, points.RemoveAll(point => point.StartsWith("pawl.lock.lost") && point.EndsWith("= 0")));
         Assert.Equal(
         [
             "pawl.lock.held exclusive = 0",
@@ -44,7 +47,9 @@ public sealed class TelemetryTests
             "pawl.lock.wait.duration exclusive acquired = 2",
             "pawl.lock.wait.duration exclusive busy = 1",
             "pawl.lock.wait.duration exclusive error = 1",
-        ], metrics.SelectMany(Describe).Order(StringComparer.Ordinal));
+            "pawl.lock.wait.failures store = 0",
+            "pawl.lock.wait.failures timeout = 0",
+        ], points.Order(StringComparer.Ordinal));
     }
 
     [Fact]

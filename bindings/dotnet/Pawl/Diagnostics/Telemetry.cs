@@ -13,6 +13,7 @@ internal sealed class Telemetry(Meter meter)
 
     private static readonly ActivitySource Source = new(Name);
     private static readonly Meter SharedMeter = new(Name);
+    private static readonly KeyValuePair<string, object?> TimeoutTag = new("error.type", "timeout"), StoreErrorTag = new("error.type", "store");
 
     // Histogram buckets in seconds, from 1 ms (an acquire on a nearby store) to 10 minutes (a long job).
     // OpenTelemetry's default buckets do not fit, because they assume values in milliseconds.
@@ -29,13 +30,35 @@ internal sealed class Telemetry(Meter meter)
         meter.CreateUpDownCounter<long>("pawl.lock.held", "{handle}", "Handles that are not yet disposed.");
     private readonly Counter<long> lost =
         meter.CreateCounter<long>("pawl.lock.lost", "{handle}", "Handles that lost their lock.");
+    private readonly Counter<long> waitFailures =
+        meter.CreateCounter<long>("pawl.lock.wait.failures", "{acquire}", "Acquires that timed out, or got an error from the store.");
 
     /// <summary>
     /// Creates the telemetry of one provider, on the factory's meter, or on a process-wide meter if there is no
     /// factory.
     /// </summary>
     /// <remarks>The factory disposes its own meter. Providers that use the same meter share its instruments.</remarks>
-    public static Telemetry For(IMeterFactory? factory) => new(factory?.Create(Name) ?? SharedMeter);
+    public static Telemetry For(IMeterFactory? factory) => new(MeterOf(factory));
+
+    public static Meter MeterOf(IMeterFactory? factory) => factory?.Create(Name) ?? SharedMeter;
+
+    /// <summary>
+    /// Starts the counters that alerts use at zero. Prometheus sees no increase in a series that begins with 1.
+    /// </summary>
+    public void StartCounters()
+    {
+        waitFailures.Add(0, TimeoutTag);
+        waitFailures.Add(0, StoreErrorTag);
+        foreach (var mode in Enum.GetValues<LockMode>())
+        {
+            foreach (var reason in Enum.GetValues<LockLossReason>())
+                lost.Add(0, ModeTag(mode), new("pawl.loss.reason", NameOf(reason)));
+        }
+    }
+
+    public void CountTimeout() => waitFailures.Add(1, TimeoutTag);
+
+    public void CountStoreError() => waitFailures.Add(1, StoreErrorTag);
 
     public static Phase BeginWait(LockRequest request) => new(request, StartSpan("pawl.acquire", request));
 
@@ -66,7 +89,9 @@ internal sealed class Telemetry(Meter meter)
         Source.StartActivity(name)?.SetTag("pawl.lock.name", request.ToString())
             .SetTag("pawl.lock.mode", ModeTag(request).Value);
 
-    private static KeyValuePair<string, object?> ModeTag(LockRequest request) => new("pawl.lock.mode", request.Mode switch
+    private static KeyValuePair<string, object?> ModeTag(LockRequest request) => ModeTag(request.Mode);
+
+    private static KeyValuePair<string, object?> ModeTag(LockMode mode) => new("pawl.lock.mode", mode switch
     {
         LockMode.Exclusive => "exclusive",
         LockMode.Shared => "shared",

@@ -12,9 +12,8 @@ import pawl.opentelemetry
 
 reader, exporter, tracing = InMemoryMetricReader(), InMemorySpanExporter(), TracerProvider()
 tracing.add_span_processor(SimpleSpanProcessor(exporter))
-locks = pawl.Client(
-    "memory://", observer=pawl.opentelemetry.Observer(MeterProvider([reader]), tracing)
-)
+observer = pawl.opentelemetry.Observer(MeterProvider([reader]), tracing)
+locks = pawl.Client("memory://", observer=observer)
 
 with tracing.get_tracer("app").start_as_current_span("request") as request:
     with contextlib.suppress(pawl.LockLost), locks.lock("k"):
@@ -31,16 +30,32 @@ assert {(span.parent.span_id, span.attributes["pawl.lock.name"]) for span in spa
     (request.get_span_context().span_id, "k")
 }
 
-[scope] = reader.get_metrics_data().resource_metrics[0].scope_metrics
-points = {
-    (metric.name, *point.attributes.values()): getattr(point, "count", None) or point.value
-    for metric in scope.metrics
-    for point in metric.data.data_points
-}
-assert points == {
+
+def points():
+    [scope] = reader.get_metrics_data().resource_metrics[0].scope_metrics
+    return {
+        (metric.name, *point.attributes.values()): getattr(point, "count", None) or point.value
+        for metric in scope.metrics
+        for point in metric.data.data_points
+    }
+
+
+other_reasons = "taken", "expired", "unreachable", "max_hold", "released", "closed"
+assert points() == {
     ("pawl.lock.wait.duration", "acquired"): 1,
     ("pawl.lock.wait.duration", "busy"): 1,
     ("pawl.lock.hold.duration", "lost"): 1,
     ("pawl.lock.lost", "revoked"): 1,
     ("pawl.lock.held",): 0,
-}, points
+    ("pawl.lock.wait.failures", "timeout"): 0,
+    ("pawl.lock.wait.failures", "store"): 0,
+    **{("pawl.lock.lost", reason): 0 for reason in other_reasons},
+}, points()
+
+with locks.lock("hot"), contextlib.suppress(pawl.LockBusy):
+    locks.lock("hot", owner=pawl.Owner(), wait=0.05).acquire()
+with contextlib.suppress(pawl.InvalidLockName):
+    locks.lock("pawl:reserved").acquire()
+with contextlib.suppress(pawl.StoreError):
+    pawl.Client("redis+unix:///missing", observer=observer).lock("k").try_acquire()
+assert [points()["pawl.lock.wait.failures", kind] for kind in ("timeout", "store")] == [1, 1]
