@@ -30,4 +30,12 @@ internal static partial class JobLog
     [LoggerMessage(47, LogLevel.Error, "Job {LockName} is canceled in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}, because the"
         + " shutdown has timed out. To let it finish, raise HostOptions.ShutdownTimeout")]
     public static partial void JobAborted(this ILogger logger, string lockName, DateTimeOffset dueTime);
+
+    [LoggerMessage(48, LogLevel.Warning, "Job {LockName} is still in its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}, so the shutdown"
+        + " waits for it. If the process is killed first, the run is not repeated")]
+    public static partial void JobDelaysShutdown(this ILogger logger, string lockName, DateTimeOffset dueTime);
+
+    [LoggerMessage(49, LogLevel.Warning, "Job {LockName} skips its runs before {DueTime:yyyy-MM-dd HH:mm:ss zzz} on this instance,"
+        + " because the clock has gone back. To resume them, restart the application")]
+    public static partial void JobClockWentBack(this ILogger logger, string lockName, DateTimeOffset dueTime);
 }

@@ -20,12 +20,19 @@ internal sealed class JobRunner(JobServices services, Schedule schedule) : Backg
     // The next occurrence to run. StartAsync sets the first one.
     private Occurrence upcoming = null!;
 
+    // The due time of the last occurrence that this instance has tried to run.
+    private DateTimeOffset? lastDue;
+
+    // After the clock has gone back, the next occurrence that this instance will skip. Otherwise null.
+    private Occurrence? skipped;
+
     public override Task StartAsync(CancellationToken cancellationToken)
     {
         if (services.Locks is LockProvider { SupportsMinHold: false } store)
             throw new LockUsageException($"Job '{schedule.Name}' needs a minimum hold time, which {store.Address} does not support.");
         upcoming = schedule.After(services.Time.GetUtcNow());
         services.Logger.JobScheduled(schedule.Name, upcoming.Due, schedule.Options.TimeZone.Id);
+        services.Metrics.Start(schedule, upcoming);
         return base.StartAsync(cancellationToken);
     }
 
@@ -51,6 +58,7 @@ internal sealed class JobRunner(JobServices services, Schedule schedule) : Backg
         while (!stoppingToken.IsCancellationRequested)
         {
             var (now, occurrence) = (services.Time.GetUtcNow(), upcoming);
+            ReportSkippedRuns(now);
             if (now < occurrence.Due)
             {
                 var sleep = TimeSpan.FromMilliseconds(Math.Ceiling((occurrence.Due - now).TotalMilliseconds));
@@ -67,11 +75,30 @@ internal sealed class JobRunner(JobServices services, Schedule schedule) : Backg
             else
             {
                 upcoming = schedule.After(occurrence.Due);
+                lastDue = occurrence.Due;
                 runs.RemoveAll(run => run.IsCompleted);
                 var runner = new OccurrenceRunner(services, schedule, occurrence);
                 runs.Add(Task.Run(() => runner.RunAsync(stoppingToken, abort.Token), CancellationToken.None));
             }
         }
         await Task.WhenAll(runs).ConfigureAwait(false);
+    }
+
+    /// <summary>
+    /// Reports the runs that are skipped after the clock has gone back. The schedule does not go back with the clock,
+    /// because that could repeat runs.
+    /// </summary>
+    private void ReportSkippedRuns(DateTimeOffset now)
+    {
+        if (skipped is not null && now >= skipped.Due && now < skipped.Deadline)
+            services.Metrics.RecordSkip(schedule, skipped);
+        var next = schedule.After(now);
+        // A small correction just after a run brings that run's due time around again, which skips nothing.
+        if (next.Due == lastDue)
+            next = schedule.After(next.Due);
+        var isSkipping = next.Due < upcoming.Due;
+        if (isSkipping && skipped is null)
+            services.Logger.JobClockWentBack(schedule.Name, upcoming.Due);
+        skipped = isSkipping ? next : null;
     }
 }

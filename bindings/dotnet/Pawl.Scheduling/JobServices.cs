@@ -12,6 +12,7 @@ internal sealed class JobServices
     {
         (Root, this.providerKey) = (root, providerKey);
         Logger = root.GetRequiredService<ILoggerFactory>().CreateLogger("Pawl.Scheduling");
+        Metrics = root.GetRequiredService<JobMetrics>();
         Time = root.GetService<TimeProvider>() ?? TimeProvider.System;
         Locks = Find<ILockProvider>(root) ?? throw new InvalidOperationException(
             providerKey is null ? "AddScheduledJob needs AddPawl." : $"AddScheduledJob needs AddKeyedPawl with the key '{providerKey}'.");
@@ -19,6 +20,7 @@ internal sealed class JobServices
 
     public IServiceProvider Root { get; }
     public ILogger Logger { get; }
+    public JobMetrics Metrics { get; }
     public TimeProvider Time { get; }
     public ILockProvider Locks { get; }
 

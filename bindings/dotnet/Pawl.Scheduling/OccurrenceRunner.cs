@@ -54,6 +54,9 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         }
         catch (Exception error)
         {
+            // A run that this instance has recorded but not started fails too, because the other instances skip it.
+            if (hasStarted || (record.MayBeOwn && !startedElsewhere.IsCancellationRequested))
+                services.Metrics.CountFailure(schedule);
             if (hasStarted)
                 logger.JobFailed(error, schedule.Name, occurrence.Due);
             else if (startedElsewhere.IsCancellationRequested)
@@ -84,7 +87,10 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
     {
         var author = await record.ReadAuthorAsync(cancellationToken);
         if (author == Author.AnotherInstance)
+        {
+            services.Metrics.RecordStart(schedule, occurrence);
             await startedElsewhere.CancelAsync();
+        }
         return author;
     }
 
@@ -99,7 +105,7 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         {
             try
             {
-                await AttemptAsync(isRecorded: author == Author.ThisInstance, GiveUpToken(), abort);
+                await AttemptAsync(isRecorded: author == Author.ThisInstance, GiveUpToken(), stopping, abort);
                 return;
             }
             catch (PawlException error) when (!hasStarted && error is not LockUsageException)
@@ -118,7 +124,7 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         CancellationToken GiveUpToken() => record.MayBeOwn ? abort : stopping;
     }
 
-    private async Task AttemptAsync(bool isRecorded, CancellationToken giveUp, CancellationToken abort)
+    private async Task AttemptAsync(bool isRecorded, CancellationToken giveUp, CancellationToken stopping, CancellationToken abort)
     {
         using var endWait = CancellationTokenSource.CreateLinkedTokenSource(giveUp, startedElsewhere.Token);
         await using var reservation = isRecorded ? null : await record.ReserveAsync(NextWait, endWait.Token);
@@ -129,13 +135,17 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         if (services.Time.GetUtcNow() >= occurrence.RecordDeadline)
             throw new TimeoutException("it is so late that the record of another instance's run may have expired");
         handle.ThrowIfLost();
-        await RunJobAsync(handle, abort);
+        await RunJobAsync(handle, stopping, abort);
     }
 
-    private async Task RunJobAsync(ILockHandle handle, CancellationToken abort)
+    private async Task RunJobAsync(ILockHandle handle, CancellationToken stopping, CancellationToken abort)
     {
         hasStarted = true;
         logger.JobStarting(schedule.Name, occurrence.Due);
+        services.Metrics.RecordStart(schedule, occurrence);
+        // Warn as soon as the shutdown begins. By default, Docker and Kubernetes kill the process before the host's
+        // shutdown timeout.
+        using var onStopping = stopping.Register(() => logger.JobDelaysShutdown(schedule.Name, occurrence.Due));
         using var stop = CancellationTokenSource.CreateLinkedTokenSource(handle.LostToken, abort);
         // Log at the moment of the shutdown timeout. A job that ignores its token is killed with the process, and would
         // otherwise leave no log entry.

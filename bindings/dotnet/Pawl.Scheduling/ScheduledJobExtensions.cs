@@ -1,4 +1,5 @@
 using System.Diagnostics.CodeAnalysis;
+using System.Diagnostics.Metrics;
 using Microsoft.Extensions.DependencyInjection.Extensions;
 using Microsoft.Extensions.Hosting;
 using Pawl.Scheduling;
@@ -50,6 +51,7 @@ public static class ScheduledJobExtensions
             throw new InvalidOperationException($"Another scheduled job has the name '{name}'. Each job needs its own.");
         }
         services.TryAddScoped<TJob>();
+        services.TryAddSingleton(root => new JobMetrics(root.GetService<IMeterFactory>()));
         return services.AddSingleton(schedule).AddSingleton<IHostedService>(root => new JobRunner(new(root, options.Provider), schedule));
     }
 }

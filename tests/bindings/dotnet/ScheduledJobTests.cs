@@ -1,4 +1,5 @@
 using System.Collections.Concurrent;
+using System.Diagnostics.Metrics;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
 using Microsoft.Extensions.Time.Testing;
@@ -9,9 +10,12 @@ public sealed class ScheduledJobTests : IAsyncDisposable
 {
     private const string StartRecord = "k:2030-01-04T17:55:00Z";
     private static readonly DateTimeOffset FridayEvening = new(2030, 1, 4, 17, 55, 0, default);
+    private static readonly DateTimeOffset MondayMorning = new(2030, 1, 7, 9, 0, 0, default);
 
-    private readonly FakeTimeProvider clock = new(FridayEvening - Seconds(1));
+    private readonly Clock clock = new(FridayEvening - Seconds(1));
     private readonly ConcurrentQueue<LockRequest> granted = new();
+    private readonly ConcurrentDictionary<string, long> lastMeasurements = new();
+    private readonly MeterListener listener = new();
     private readonly WebApp app;
     private Func<CancellationToken, Task> work = _ => Task.CompletedTask;
     private Func<Task>? afterRecordGrant;
@@ -26,9 +30,21 @@ public sealed class ScheduledJobTests : IAsyncDisposable
             .AddSingleton<TimeProvider>(clock).AddSingleton(this)
             .AddScheduledJob<Job>("k", "*/5 9-17 * * MON-FRI"));
         app.Log.Level = LogLevel.Debug;
+        var meters = app.Host.Services.GetRequiredService<IMeterFactory>();
+        listener.InstrumentPublished = (instrument, _) =>
+        {
+            if (instrument.Meter.Scope == meters)
+                listener.EnableMeasurementEvents(instrument);
+        };
+        listener.SetMeasurementEventCallback<long>((instrument, value, _, _) => lastMeasurements[instrument.Name] = value);
+        listener.Start();
     }
 
-    public ValueTask DisposeAsync() => app.DisposeAsync();
+    public ValueTask DisposeAsync()
+    {
+        listener.Dispose();
+        return app.DisposeAsync();
+    }
 
     [Theory, InlineData("k"), InlineData(StartRecord)]
     public async Task AGrantThatNobodyUsesOnlyDelaysTheRun(string name)
@@ -49,6 +65,7 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         await BecomeDueAsync();
         clock.Advance(TimeSpan.FromMinutes(30));
         await ExpectAsync("JobMissed", runs: 0);
+        Assert.Equal((FridayEvening, 0), ReadMetrics());
     }
 
     [Theory, InlineData(""), InlineData(":renamed by a decorator")]
@@ -59,6 +76,7 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         await BecomeDueAsync();
         await ExpectAsync("JobStartedElsewhere", runs: 0);
         Assert.Empty(granted);
+        Assert.Equal((MondayMorning, 0), ReadMetrics());
     }
 
     [Theory, InlineData(false), InlineData(true)]
@@ -77,6 +95,7 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         afterRecordGrant = () => Task.Run(() => clock.Advance(TimeSpan.FromMinutes(30)));
         await BecomeDueAsync();
         await ExpectAsync("JobMissed", runs: 0);
+        Assert.Equal((FridayEvening, 1), ReadMetrics());
     }
 
     [Fact]
@@ -101,10 +120,37 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         var shutdown = app.Host.StopAsync(deadline.Token);
         await Task.WhenAny(shutdown, Task.Delay(Seconds(6)));
         Assert.Null(Outcome);
+        Assert.Single(app.Log.Named("JobDelaysShutdown"));
         await deadline.CancelAsync();
         await ExpectAsync("JobFailed", runs: 1);
         Assert.Contains("ShutdownTimeout", Assert.Single(app.Log.Named("JobAborted")).Text);
         Assert.True(await app.Locks.CanEnter("k"));
+    }
+
+    [Fact]
+    public async Task AShutdownBetweenRunsDoesNotWarn()
+    {
+        await BecomeDueAsync();
+        await ExpectAsync("JobFinished", runs: 1);
+        await app.Host.StopAsync();
+        Assert.Empty(app.Log.Named("JobDelaysShutdown"));
+    }
+
+    [Fact]
+    public async Task AClockThatGoesBackWarnsOnceIfItSkipsRuns()
+    {
+        await BecomeDueAsync();
+        await ExpectAsync("JobFinished", runs: 1);
+        await SetClockAsync(FridayEvening - Seconds(5));
+        Assert.Empty(app.Log.Named("JobClockWentBack"));
+
+        var thursday = FridayEvening.AddDays(-1);
+        await SetClockAsync(thursday - Seconds(5));
+        Assert.Contains("before 2030-01-07 09:00", Assert.Single(app.Log.Named("JobClockWentBack")).Text);
+        await SetClockAsync(thursday);
+        Assert.Single(app.Log.Named("JobClockWentBack"));
+        Assert.Equal((thursday, 0), ReadMetrics());
+        Assert.Equal(1, runs);
     }
 
     [Fact]
@@ -144,6 +190,24 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         static void Add(string cron) => new ServiceCollection().AddScheduledJob<Job>("k", cron);
     }
 
+    private (DateTimeOffset Due, long Failures) ReadMetrics()
+    {
+        listener.RecordObservableInstruments();
+        return (DateTimeOffset.FromUnixTimeSeconds(lastMeasurements["pawl.job.due.timestamp"]), lastMeasurements["pawl.job.failures"]);
+    }
+
+    /// <summary>Stops the clock at a time, and waits until the scheduler has read it and gone to sleep again.</summary>
+    private Task SetClockAsync(DateTimeOffset time)
+    {
+        clock.StoppedAt = time;
+        var target = clock.Timers + 2;
+        return Eventually(() =>
+        {
+            clock.Advance(Seconds(1));
+            return clock.Timers >= target;
+        });
+    }
+
     private string? Outcome => app.Log.Entries.Select(entry => entry.Event)
         .SingleOrDefault(name => name is "JobFinished" or "JobFailed" or "JobMissed" or "JobStartedElsewhere");
 
@@ -171,6 +235,20 @@ public sealed class ScheduledJobTests : IAsyncDisposable
     {
         granted.Enqueue(request);
         return request is { Names: [StartRecord], MinHold: not null } && Interlocked.Exchange(ref afterRecordGrant, null) is { } fault ? fault() : Task.CompletedTask;
+    }
+
+    private sealed class Clock(DateTimeOffset start) : FakeTimeProvider(start)
+    {
+        public DateTimeOffset? StoppedAt { get; set; }
+        public int Timers { get; private set; }
+
+        public override DateTimeOffset GetUtcNow() => StoppedAt ?? base.GetUtcNow();
+
+        public override ITimer CreateTimer(TimerCallback callback, object? state, TimeSpan dueTime, TimeSpan period)
+        {
+            Timers++;
+            return base.CreateTimer(callback, state, dueTime, period);
+        }
     }
 
     private sealed class Job(ScheduledJobTests test, IScopedLocks locks) : IScheduledJob
