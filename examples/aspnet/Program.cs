@@ -1,6 +1,7 @@
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Infrastructure;
 using Microsoft.EntityFrameworkCore.Storage;
+using OpenTelemetry.Metrics;
 using OrderApi;
 using Pawl;
 using Pawl.AspNetCore;
@@ -8,8 +9,9 @@ using Pawl.AspNetCore;
 var builder = WebApplication.CreateBuilder(args);
 
 var store = LockStore.From(builder.Configuration, builder.Environment);
-builder.Services.AddSingleton(store).AddPawl(store.Address);
+builder.Services.AddSingleton(store).AddPawl(store.Address, options => options.MaxHold = builder.Configuration.GetValue<TimeSpan?>("MaxHold"));
 builder.Services.AddHealthChecks().AddPawl();
+builder.Services.AddOpenTelemetry().WithMetrics(metrics => metrics.AddMeter("Pawl").AddPrometheusExporter());
 builder.Services.AddLeaderService<StockMonitor>("lock:stock-monitor");
 builder.Services.AddScheduledJob<SalesReport>("lock:sales-report", "* * * * *");
 
@@ -32,6 +34,7 @@ builder.Services.AddProblemDetails(options => options.CustomizeProblemDetails = 
 var app = builder.Build();
 app.MapControllers();
 app.MapHealthChecks("/readyz");
+app.MapPrometheusScrapingEndpoint();
 app.MapPawlDashboard("/locks"); // outside Development, add RequireAuthorization with your policy
 
 // Instances that start together must not create the tables together.

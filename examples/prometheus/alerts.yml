@@ -1,0 +1,83 @@
+# Prometheus alert rules for pawl. docs/monitoring.md shows the set-up.
+groups:
+  - name: pawl
+    rules:
+      # A store that hangs can make the scrape of the dashboard time out.
+      - alert: PawlStoreUnreachable
+        expr: pawl_store_up == 0 or (up == 0 and last_over_time(pawl_store_up[1h]))
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The dashboard {{ $labels.instance }} cannot reach a primary, or does not reply.
+          runbook: docs/troubleshooting.md#the-store-has-an-incident
+
+      # The excluded checks report risky settings, with which the store still grants locks.
+      - alert: PawlStoreCheckFailed
+        expr: pawl_store_check_failed{check!~"aof|appendfsync|eviction|publication"} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: The store fails the check "{{ $labels.check }}", and may refuse locks.
+          runbook: docs/troubleshooting.md#the-store-refuses-writes
+
+      - alert: PawlStoreErrors
+        expr: |
+          sum by (job, instance) (rate(pawl_lock_wait_failures_total{error_type="store"}[5m]))
+            > 0.05 * sum by (job, instance) (rate(pawl_lock_wait_duration_seconds_count[5m]))
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach the store, or the store refuses its locks."
+          runbook: docs/troubleshooting.md#the-store-has-an-incident
+
+      # increase() misses an event before a process's first scrape. The part after "or" finds it.
+      - alert: PawlLockLost
+        expr: |
+          increase(pawl_lock_lost_total{pawl_loss_reason=~"taken|expired|unreachable|revoked"}[5m]) > 0
+            or (pawl_lock_lost_total{pawl_loss_reason=~"taken|expired|unreachable|revoked"} > 0
+              unless last_over_time(pawl_lock_lost_total[1h] offset 5m))
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} lost a lock ({{ $labels.pawl_loss_reason }})."
+          runbook: docs/troubleshooting.md#a-lock-was-lost
+
+      - alert: PawlMaxHoldReached
+        expr: |
+          increase(pawl_lock_lost_total{pawl_loss_reason="max_hold"}[5m]) > 0
+            or (pawl_lock_lost_total{pawl_loss_reason="max_hold"} > 0
+              unless last_over_time(pawl_lock_lost_total[1h] offset 5m))
+        labels: { severity: warning }
+        annotations:
+          summary: Work on {{ $labels.instance }} reached its maximum hold time.
+          runbook: docs/troubleshooting.md#a-lock-was-lost
+
+      # "for" is longer than the range, so that one burst of duplicate requests does not fire.
+      - alert: PawlManyTimeouts
+        expr: |
+          sum by (job) (rate(pawl_lock_wait_failures_total{error_type="timeout"}[3m]))
+            > 0.1 * sum by (job) (rate(pawl_lock_wait_duration_seconds_count[3m]))
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Over 10% of the acquires of {{ $labels.job }} time out.
+          runbook: docs/troubleshooting.md#acquiring-is-slow-or-fails
+
+      - alert: PawlJobFailed
+        expr: |
+          increase(pawl_job_failures_total[5m]) > 0
+            or (pawl_job_failures_total > 0 unless last_over_time(pawl_job_failures_total[1h] offset 5m))
+        labels: { severity: warning }
+        annotations:
+          summary: The job {{ $labels.pawl_job_type }} failed on {{ $labels.instance }}.
+          runbook: docs/troubleshooting.md#a-scheduled-job-failed-or-is-overdue
+
+      # The part after "or" applies while no instance is running.
+      - alert: PawlJobOverdue
+        expr: |
+          time() - (max by (job, pawl_job_type) (pawl_job_due_timestamp_seconds)
+            or max by (job, pawl_job_type) (last_over_time(pawl_job_due_timestamp_seconds[1h]))) > 60
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: No instance has started the job {{ $labels.pawl_job_type }} since it was due.
+          runbook: docs/troubleshooting.md#a-scheduled-job-failed-or-is-overdue
