@@ -69,6 +69,7 @@ nav:
       - docs/production-checklist.md
       - docs/troubleshooting.md
       - docs/maintenance.md
+      - docs/monitoring.md
       - docs/dashboard.md
       - Security | 安全: SECURITY.md
   - Reference | 参考:

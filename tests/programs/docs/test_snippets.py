@@ -227,3 +227,10 @@ def test_protocol_page_has_a_section_for_each_script():
         for title in re.findall(r"^### (.+)$", text, re.M)
         for name in title.lower().split(", ")
     }
+
+
+def test_monitoring_page_links_each_alert_to_its_runbook():
+    rules = read("examples/prometheus/alerts.yml")
+    runbooks = re.findall(r"alert: (\w+).*?runbook: docs/(\S+)", rules, re.S)
+    assert len(runbooks) == rules.count("- alert:")
+    assert runbooks == re.findall(r"\[`(Pawl\w+)`\]\((.*?)\)", read("docs/monitoring.md"))
