@@ -252,6 +252,8 @@ libpawl_shared = shared_library('pawl',
   dependencies: libpawl_deps,
   version: meson.project_version(),
   soversion: '0',
+  build_rpath: hiredis_rpath,
+  install_rpath: hiredis_rpath,
   install: true)
 
 # For programs (public header only) and for tests (internals too).

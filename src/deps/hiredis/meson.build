@@ -6,10 +6,11 @@ hiredis_libdir = hiredis_pc.get_variable('libdir')
 includedir = hiredis_pc.get_variable('includedir', default_value: '')
 include_dirs = [includedir, fs.parent(includedir)] + relative_include_dirs
 
-# On Debian 12, libdir is wrong: it lacks the subfolder of the architecture.
+# On Debian 12, libdir is wrong: it lacks the subfolder of the architecture. Ask the compiler, but
+# without LIBRARY_PATH, which could lead to another installation.
 if not (fs.exists(hiredis_libdir / 'libhiredis.a') or fs.exists(hiredis_libdir / 'libhiredis.so'))
   hiredis_libdir = fs.parent(run_command(cc.cmd_array(), '-print-file-name=libhiredis.so',
-    check: true).stdout().strip())
+    env: {'LIBRARY_PATH': ''}, check: true).stdout().strip())
   include_dirs = relative_include_dirs
 endif
 
@@ -30,6 +31,8 @@ if not hiredis_is_static
   warning(hiredis_libdir, 'has no libhiredis.a, so libpawl will need its shared hiredis.',
     'A program that links both libpawl and hiredis must use that version.')
 endif
+# The loader does not search a folder such as conda's by itself.
+hiredis_rpath = hiredis_is_static or hiredis_libdir.startswith('/usr/lib') ? '' : hiredis_libdir
 hiredis_dep = declare_dependency(
   include_directories: inc_deps,
   dependencies: [

@@ -60,6 +60,14 @@ def test_hiredis_that_pkg_config_selects_is_used(tmp_path, includedir, libraries
     assert used == (prefix / "include/hiredis", prefix / "lib" / libraries[0])
 
 
+def test_other_hiredis_in_the_library_path_is_not_used(tmp_path):
+    expected = (Path("/usr/include/hiredis"), system_library("libhiredis.a"))
+    install_copy(tmp_path / "other", "hiredis", system_library("libhiredis.so"))
+    assert (
+        used_files(tmp_path / "build", "hiredis", LIBRARY_PATH=tmp_path / "other/lib") == expected
+    )
+
+
 @pytest.mark.parametrize(
     "name, archive", [("hiredis", "libhiredis.a"), ("zookeeper", "libzookeeper_st.a")]
 )
