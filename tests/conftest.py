@@ -91,7 +91,7 @@ def pytest_runtest_makereport(call):
     step = call.excinfo and getattr(call.excinfo.value, "setup_step", None)
     if report.failed and step and not setup_step.is_first_failure(step):
         report.outcome = "skipped"
-        report.longrepr = (__file__, 0, f"{step} failed; the cause is reported for another test")
+        report.longrepr = (__file__, 0, f"{step} failed again; see the report of its first failure")
 
 
 def pytest_collect_file(file_path, parent):

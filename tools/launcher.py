@@ -19,6 +19,7 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1] / "tests/lib"))
 
+import setup_step
 import stores
 from cases import BUILD, SOURCE
 from stores.base import Member, free_port
@@ -161,6 +162,7 @@ def exit_on_signal(number, _frame):
 
 
 def run(options):
+    setup_step.TIMEOUT_S = 300  # A person is waiting, and no tests compete for the CPUs.
     detach = fork_supervisor() if options.detach else None
     RUN_DIR.mkdir(parents=True, exist_ok=True)
     with open(RUN_DIR / "lock", "a", encoding="ascii") as lock, contextlib.ExitStack() as cleanup:

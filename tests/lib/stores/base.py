@@ -111,16 +111,22 @@ class Member:
                 **self.options,
             )
 
-    def wait_ready(self):
+    def wait_ready(self, peers=()):
+        """peers: other members, without which this one would never become ready."""
         timeout_s = setup_step.timeout_s(START_TIMEOUT_S)
         deadline = time.monotonic() + timeout_s
-        while self.running and time.monotonic() < deadline:
+        while time.monotonic() < deadline:
+            for member in (self, *peers):
+                if not member.running:
+                    raise member.start_error("it exited")
             with contextlib.suppress(OSError):
                 if self.ready():
                     return
             time.sleep(0.01)
-        cause = f"it was not ready after {timeout_s:g} s" if self.running else "it exited"
-        raise RuntimeError(
+        raise self.start_error(f"it was not ready after {timeout_s:g} s")
+
+    def start_error(self, cause):
+        return RuntimeError(
             f"{self.argv[0]} did not start: {cause}. End of {self.log}:\n"
             + self.log.read_text("utf-8", "replace")[-2000:]
         )
@@ -210,7 +216,7 @@ class Store:
                 for member in self.members:
                     member.spawn()
                 for member in self.members:
-                    member.wait_ready()
+                    member.wait_ready(self.members)
                 self.initialize()
         except BaseException:
             self.stop()
