@@ -22,6 +22,7 @@ from binding_helpers import assert_true_in_c
 from browser import chromium
 from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, SOURCE, VERSION, await_true
 from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
+from pawl_cli import pawl
 from redis_format import n_waiters
 from stores.base import Member, free_port
 from stores.redis import server_program
@@ -372,6 +373,10 @@ def test_example_database_rejects_a_holder_paused_past_its_lease(redis, database
     assert get(other, "/api/stock/default")["stock"] == 99
 
 
+def hold_count(store, name):
+    return json.loads(pawl(store, "show", "--json", name, code=0).out)["holders"][0]["count"]
+
+
 @pytest.mark.slow
 def test_example_needs_only_postgresql(serve):
     with stores.create("postgresql") as server:
@@ -382,8 +387,13 @@ def test_example_needs_only_postgresql(serve):
             "",
         ]
         slow, other = serve(3000, *settings), serve(0, *settings)
+        # On a busy machine, the first requests can take so long that a renewal finds the loss first.
+        for service in (slow, other):
+            assert reply(submit(service, f"warm-up-{service.port}"))[0] == 200
         stale = submit(slow, "1001", user="stale")
         await_true(lambda: "payment for order 1001" in slow.log.read_text(), "the payment")
+        # A renewal follows the service's re-entry. After the pause, it too would find the loss.
+        await_true(lambda: hold_count(server, "lock:order:1001") == 2, "the renewal")
         slow.pause()
         server.sql("DELETE FROM pawl.entry")  # instead of waiting for the end of the lease
         assert reply(submit(other, "1001", user="next"))[0] == 200
@@ -392,7 +402,7 @@ def test_example_needs_only_postgresql(serve):
         assert (status, json.loads(body)["type"]) == (503, "urn:pawl:lock-lost")
         await_true(lambda: "does not see its grant" in slow.log.read_text(), "the log entry")
         assert get(other, "/api/order/1001")["userId"] == "next"
-        assert get(other, "/api/stock/default")["stock"] == 99
+        assert get(other, "/api/stock/default")["stock"] == 97
 
 
 @pytest.mark.slow
