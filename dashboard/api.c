@@ -20,6 +20,7 @@
 #include "support/log.h"
 
 #define REPORT_TTL_MS 60000
+#define CHECKS_WAIT_S 1
 /* The pause between two scans of the store is at least this many times as long as a scan (see
  * update_pause()). While scans take a steady time, they use less than 5 % of the store's time. */
 #define PAUSE_FACTOR 20
@@ -65,6 +66,12 @@ static struct pawl_client *client;
 static char redacted_url[1024];
 /* Options such as --url, with which a suggested pawl command reaches the same store. */
 static const char *command_options;
+/* The store checks of /metrics. Guarded by the mutex of locks_cache. */
+static struct {
+    pthread_t thread;
+    bool has_thread; /* `thread` has been started, and not yet joined */
+    char *text;      /* the result of the last thread */
+} checks;
 
 /* ==== Caches ==== */
 
@@ -377,8 +384,16 @@ static bool is_first_failure(const struct pawl_report *report, size_t index)
     return false;
 }
 
-static void print_failed_checks(FILE *out, struct cache *cache)
+/* A thread's function. Returns the metric of the failed checks as allocated text, or NULL. */
+static void *format_failed_checks(void *arg)
 {
+    struct cache *cache = arg;
+    char *text = NULL;
+    size_t size;
+    FILE *out = open_memstream(&text, &size);
+
+    if (out == NULL)
+        return NULL;
     (void)fputs("# HELP pawl_store_check_failed 1 for each store check that fails.\n"
                 "# TYPE pawl_store_check_failed gauge\n",
                 out);
@@ -392,6 +407,29 @@ static void print_failed_checks(FILE *out, struct cache *cache)
         print_failed_check(out, pawl_result_name(cache->result));
     }
     pthread_mutex_unlock(&cache->mutex);
+    (void)fclose(out);
+    return text;
+}
+
+/* With a distant store or a hung Redlock node, the checks can outlast Prometheus's scrape timeout.
+ * So a scrape waits only briefly for them, and otherwise prints their previous result. */
+static void print_failed_checks(FILE *out)
+{
+    struct timespec deadline;
+    void *text;
+
+    if (!checks.has_thread)
+        checks.has_thread =
+            pthread_create(&checks.thread, NULL, format_failed_checks, &report_cache) == 0;
+    (void)clock_gettime(CLOCK_REALTIME, &deadline);
+    deadline.tv_sec += CHECKS_WAIT_S;
+    if (checks.has_thread && pthread_timedjoin_np(checks.thread, &text, &deadline) == 0) {
+        checks.has_thread = false;
+        free(checks.text);
+        checks.text = text;
+    }
+    if (checks.text != NULL)
+        (void)fputs(checks.text, out);
 }
 
 /* Replies with the totals as Prometheus metrics. Lock names are never used as labels, because that
@@ -418,7 +456,7 @@ static void reply_metrics(struct http_request *request, const struct cache *cach
                     "Waiters in the store's queues. More can wait inside the clients.");
         print_gauge(out, "longest_hold_seconds", (double)t.longest_hold_ms / 1000, "Oldest hold.");
         print_gauge(out, "longest_wait_seconds", (double)t.longest_wait_ms / 1000, "Oldest wait.");
-        print_failed_checks(out, &report_cache);
+        print_failed_checks(out);
     }
     if (fclose(out) == 0)
         http_reply(request, 200, "text/plain; version=0.0.4; charset=utf-8", text, strlen(text));
@@ -473,6 +511,11 @@ int api_open(const struct settings *settings)
 
 void api_close(void)
 {
+    void *text;
+
+    if (checks.has_thread && pthread_join(checks.thread, &text) == 0)
+        free(text);
+    free(checks.text);
     cache_clear(&locks_cache);
     cache_clear(&report_cache);
     pawl_client_close(client);

@@ -17,8 +17,9 @@ import pytest
 
 import dotnet_sdk
 import sharding_proxy
+import stores
 from browser import chromium
-from cases import BUILD
+from cases import BUILD, await_true
 from pawl_cli import environment, pawl
 from redis_format import shift_grant_time, write_lock_of_newer_format
 from stores.base import Member, free_port
@@ -259,6 +260,16 @@ def test_check_that_fails_on_several_servers_is_one_series(tmp_path):
         assert failed.count("aof") > 1
         exported = re.findall(r'check_failed\{check="(.*)"\} 1', board.get("/metrics")[1])
         assert sorted(exported) == sorted(set(failed))
+
+
+@pytest.mark.slow
+def test_scrape_does_not_wait_for_slow_checks(tmp_path):
+    with stores.create("redlock") as store:
+        store.members[-1].pause()
+        with Dashboard(tmp_path, store.url) as board:
+            first = board.get("/metrics")[1]
+            assert "pawl_store_up 1" in first and "check_failed{" not in first
+            await_true(lambda: "check_failed{" in board.get("/metrics")[1], "the checks", 120)
 
 
 def test_locks_of_an_unknown_format_are_counted(redis, tmp_path):
