@@ -83,7 +83,7 @@ def test_unsafe_settings_are_reported(redis):
     redis("CONFIG", "SET", "maxmemory", "1kb")
     assert levels(diagnose(redis, code=2))["memory"] == "fail"
     redis("CONFIG", "SET", "maxmemory", "0")
-    with Redis(tcp=True) as master:
+    with Redis("--repl-diskless-sync-delay", "0", tcp=True) as master:
         redis("REPLICAOF", "127.0.0.1", master.port)
         await_true(lambda: b"connected_slaves:1" in master("INFO", "replication"), "replica")
         assert levels(diagnose(redis, code=2)) == {"PAWL_ENOTPRIMARY": "fail"}
@@ -93,6 +93,7 @@ def test_unsafe_settings_are_reported(redis):
             await_true(lambda: b"connected_slaves:2" in master("INFO"), "a second replica")
             assert levels(diagnose(master))["min-replicas"] == "warn"
         master("CONFIG", "SET", "min-replicas-to-write", "1")
+        await_true(lambda: b"good_slaves:0" not in master("INFO"), "a replica in sync")
         assert levels(diagnose(master))["min-replicas"] == "ok"
         master("CONFIG", "SET", "min-replicas-max-lag", "0")
         assert levels(diagnose(master))["min-replicas"] == "warn"
@@ -157,6 +158,12 @@ def test_production_asks_etcd_for_a_password():
 def test_fsync_suspended_during_rewrites_is_a_warning():
     with Redis("--appendonly", "yes", "--no-appendfsync-on-rewrite", "yes") as redis:
         assert levels(diagnose(redis))["fsync-on-rewrite"] == "warn"
+
+
+def test_missing_replicas_are_found_without_config_or_a_write():
+    with Redis("--min-replicas-to-write", "1", "--rename-command", "CONFIG", "") as redis:
+        is_refused = pawl(redis, "run", "-n", "k", "--", "true").code != 0
+        assert (levels(diagnose(redis, "--read-only")).get("min-replicas") == "fail") == is_refused
 
 
 def test_min_replicas_report_matches_what_the_server_does():

@@ -180,6 +180,12 @@ static void check_min_replicas(struct server *s)
     long long required = parse_number(config_get(s, "min-replicas-to-write"));
     const char *max_lag = config_get(s, "min-replicas-max-lag");
 
+    /* INFO also shows this if CONFIG is denied, or if the replicas are connected but stalled. */
+    if (!s->is_before_7 && info_equals(s, "min_slaves_good_slaves:", "0")) {
+        REPORT(s, FAIL, id, N_("restore a replica, or lower min-replicas-to-write"),
+               N_("min-replicas-to-write is set, but no replica is in sync: no lock is granted"));
+        return;
+    }
     if (connected > 0 && required == 0 && survives_partitions(s))
         return;
     if (connected == 0 && required == 0)
