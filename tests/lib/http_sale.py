@@ -6,9 +6,9 @@ import json
 import resource
 import time
 
-# Buyers per second, whatever the instances do. At 600, two instances of the ASP.NET example would
-# exhaust two CPUs even without a lock.
-RATE = 150
+# Buyers per second, whatever the instances do. At 150, two new instances of the ASP.NET example can
+# already exhaust two CPUs, because the JIT compiler takes a third of them.
+RATE = 50
 DURATION_S = 15  # three wait timeouts
 REPLY_TIMEOUT_S = 60
 HEALTH_TIMEOUT_S = 5  # longer than an orchestrator waits, because the machine may be busy
