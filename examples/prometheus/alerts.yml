@@ -20,10 +20,12 @@ groups:
           summary: The store fails the check "{{ $labels.check }}", and may refuse locks.
           runbook: docs/troubleshooting.md#the-store-refuses-writes
 
+      # The part after "and" ignores a single error, as in a restart of the store under little load.
       - alert: PawlStoreErrors
         expr: |
           sum by (job, instance) (rate(pawl_lock_wait_failures_total{error_type="store"}[5m]))
             > 0.05 * sum by (job, instance) (rate(pawl_lock_wait_duration_seconds_count[5m]))
+          and sum by (job, instance) (increase(pawl_lock_wait_failures_total{error_type="store"}[5m])) >= 2
         for: 1m
         labels: { severity: critical }
         annotations:

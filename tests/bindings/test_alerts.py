@@ -209,7 +209,9 @@ def test_store_that_refuses_writes(deployment, create_store, incident):
     deployment.start_dashboard(store)
     deployment.start_prometheus()
     with incident(store):
-        deployment.await_firing("PawlStoreErrors", traffic=lambda: reply(submit(app)))
+        deployment.await_firing(
+            "PawlStoreErrors", traffic=lambda: statuses([submit(app, order) for order in "123"])
+        )
         expected = {"PawlStoreCheckFailed"}
         if incident is read_only:  # a client disconnects once it notices that this is no primary
             expected.add("PawlStoreUnreachable")
