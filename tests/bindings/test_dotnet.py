@@ -319,7 +319,10 @@ def test_example_sells_exactly_its_stock_although_a_connection_breaks(serve):
     with stores.create("postgresql") as server:
         setting = f"--ConnectionStrings:PostgreSQL={npgsql_string(server)}"
         services = [serve(0, setting), serve(0, setting)]
-        server.sql('UPDATE "Products" SET "Stock" = 5')
+        # A first request compiles its queries under the product's lock, while buyers wait only 5 s.
+        for service in services:
+            assert reply(submit(service, f"warm-up-{service.port}"))[0] == 200
+        server.sql('DELETE FROM "Orders"; UPDATE "Products" SET "Stock" = 5')
         fail_commits(server, "n = 2")
         buyers = [submit(service, str(order)) for order, service in enumerate(services * 10)]
         assert statuses(buyers) == [200] * 5 + [409] * 15
