@@ -13,7 +13,9 @@ env:
 jobs:
   tests:
     runs-on: ubuntu-latest
-    container: ${{ matrix.image }}
+    container:
+      image: ${{ matrix.image }}
+      options: --privileged # for namespaces and packet filters
     timeout-minutes: 90
     strategy:
       fail-fast: false
@@ -22,6 +24,7 @@ jobs:
     env:
       DOTNET_SYSTEM_GLOBALIZATION_INVARIANT: "1"
       PAWL_REQUIRE_DOTNET: "1"
+      PAWL_REQUIRE_FAULTS: "1"
     steps:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
       - uses: actions/checkout@v4

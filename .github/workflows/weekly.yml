@@ -12,6 +12,7 @@ permissions:
 
 env:
   DOTNET_SYSTEM_GLOBALIZATION_INVARIANT: "1"
+  PAWL_REQUIRE_FAULTS: "1"
 
 jobs:
   long:

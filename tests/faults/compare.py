@@ -26,7 +26,13 @@ IMPORT_PATH = [str(TOP / "tests/lib"), str(TOP / "bindings/python")]
 sys.path += IMPORT_PATH
 
 import stalls  # noqa: E402
-from cases import BUILD, DIES_WITH_PARENT, await_true, skip_unless_permitted  # noqa: E402
+from cases import (  # noqa: E402
+    BUILD,
+    DIES_WITH_PARENT,
+    EXIT_SKIPPED,
+    await_true,
+    skip_unless_permitted,
+)
 from compare_record import NEW_CLIENT_WAIT_S, RECIPE, Record  # noqa: E402
 from network import FIRST_GROUP, PROBE, UNSHARE, Network, mark_connections, nft  # noqa: E402
 from proxy import Proxy  # noqa: E402
@@ -511,22 +517,23 @@ def print_row(*cells):
 
 
 def report(trials):
-    """Print the table as the trials end. Return whether pawl has passed."""
+    """Print the table as the trials end. Return the exit code."""
     print(
         "| Event | Lock | Overlaps | Aborts | Hot grants | Unique grants | Timeouts | Errors "
         "| New clients | Back to speed | Worse than the recipe |\n|---|---|" + "--:|" * 8 + "---|"
     )
-    notes, has_passed = [], True
+    notes, n_failed, n_skipped = [], 0, 0
     for (store, event), trial in trials.items():
         try:
             counts = trial.result()
             worse = judge(store, event, counts, trials[recipe_cell(event)].result())
         except unittest.SkipTest as reason:
             print_row(event, store, *"–" * 8, f"skipped: {reason}")
+            n_skipped += 1
             continue
         except subprocess.CalledProcessError:
             print_row(event, store, *"–" * 8, "**the trial failed**")
-            has_passed = False
+            n_failed += 1
             continue
         print_row(
             event,
@@ -543,9 +550,12 @@ def report(trials):
         for reason in dict.fromkeys(worse.values()):
             verdict = f"accepted: {reason}" if reason else f"FAILED: {counts['messages']}"
             notes.append(f"- {event} on {store}: {verdict}")
-        has_passed &= all(worse.values())
+        n_failed += not all(worse.values())
     print("", *notes, sep="\n")
-    return has_passed
+    print(f"\n{len(trials) - n_failed - n_skipped} passed, {n_failed} failed, {n_skipped} skipped")
+    if n_failed:
+        return 1
+    return EXIT_SKIPPED if n_skipped else 0
 
 
 def some_of(names):
@@ -591,7 +601,7 @@ def main():
 
     pool = ThreadPoolExecutor(options.jobs)
     try:
-        return 0 if report({cell: pool.submit(measure_in_turn, cell) for cell in cells}) else 1
+        return report({cell: pool.submit(measure_in_turn, cell) for cell in cells})
     finally:
         pool.shutdown(cancel_futures=True)
 

@@ -58,6 +58,18 @@ def fault(group, on, needs=None, copies=1):
     return register
 
 
+def unavailable_for(target, selected):
+    """Return the names of the selected faults of a target that this machine cannot inject."""
+    return {
+        kind.name
+        for kind in KINDS
+        if kind.name in selected
+        and isinstance(target, kind.on)
+        and kind.needs in ("network", "small_disk")
+        and not getattr(target, kind.needs)
+    }
+
+
 def kinds_for(target, selected):
     return [
         kind

@@ -23,7 +23,7 @@ sys.path.append(str(Path(__file__).resolve().parents[1] / "lib"))
 import checks  # noqa: E402
 import faults  # noqa: E402
 import report  # noqa: E402
-from cases import DIES_WITH_PARENT  # noqa: E402
+from cases import DIES_WITH_PARENT, EXIT_SKIPPED  # noqa: E402
 from deployments import DEPLOYMENTS  # noqa: E402
 from history import MS, S, STALL, STORE, Fault, History, Settings, now  # noqa: E402
 from network import PROBE, UNSHARE, Network  # noqa: E402
@@ -36,7 +36,6 @@ HOLDER_FAULTS = {
     "client_isolated",
     "replies_delayed_then_stalled",
 }
-SKIPPED = 77  # exit code
 
 
 class Run:
@@ -176,6 +175,12 @@ class Run:
                 if (output := path.readlink()).parent == self.folder:
                     self.workload.record("problem leak", "a process still writes to", output.name)
 
+    def unavailable_faults(self):
+        if not self.deployment.has_servers:  # The file store has no network that could fail.
+            return set()
+        targets = [self.deployment, *self.workload.clients]
+        return set().union(*(faults.unavailable_for(each, self.options.faults) for each in targets))
+
     def execute(self):
         seconds = self.options.minutes * 60
         n_cycles = 1 if self.options.soak else max(1, int(seconds / (20 * self.lease_s)))
@@ -220,7 +225,7 @@ def run_one(name, options):
     except unittest.SkipTest as reason:
         print(f"Skipping {name}: {reason}")
         shutil.rmtree(folder, ignore_errors=True)
-        return SKIPPED
+        return EXIT_SKIPPED
     except (Exception, KeyboardInterrupt):  # What was recorded until then is still worth checking.
         traceback.print_exc()
     passed &= check(folder, name + ", protections off" * (options.protection == "off"))
@@ -228,6 +233,9 @@ def run_one(name, options):
         shutil.rmtree(folder, ignore_errors=True)
     else:
         print(f"{name}: {'passed' if passed else 'FAILED'}; the history and logs are in {folder}")
+    if passed and (names := run.unavailable_faults()):
+        print(f"{name} counts as skipped, because it ran without {', '.join(sorted(names))}")
+        return EXIT_SKIPPED
     return int(not passed)
 
 
@@ -324,9 +332,11 @@ def main():
         for run in runs
     ]
     codes = [child.wait() for child in children]
-    passed, skipped = codes.count(0), codes.count(SKIPPED)
+    passed, skipped = codes.count(0), codes.count(EXIT_SKIPPED)
     print(f"\n{passed} passed, {len(codes) - passed - skipped} failed, {skipped} skipped")
-    return 1 if passed + skipped < len(codes) else 0 if passed else SKIPPED
+    if passed + skipped < len(codes):
+        return 1
+    return EXIT_SKIPPED if skipped else 0
 
 
 if __name__ == "__main__":

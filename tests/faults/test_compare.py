@@ -8,7 +8,7 @@ import sys
 import compare
 import pytest
 
-from cases import DIES_WITH_PARENT, skip_unless_permitted
+from cases import DIES_WITH_PARENT, EXIT_SKIPPED, skip_unless_permitted
 
 HARMLESS = {
     "overlaps": 0,
@@ -39,7 +39,10 @@ def test_pawl_does_no_harm_where_the_recipe_does_none(events, stores):
     if compare.needs_network(events):
         skip_unless_permitted(*compare.PROBE)
     command = [sys.executable, compare.__file__, "--event", events, "--store", stores]
-    subprocess.run([*DIES_WITH_PARENT, *command, "--jobs", "9"], check=True)
+    code = subprocess.call([*DIES_WITH_PARENT, *command, "--jobs", "9"])
+    if code == EXIT_SKIPPED:
+        pytest.skip("not all trials ran: a store's server is not installed; run ./dev install")
+    assert code == 0
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Short runs on real servers. Without root they leave out the faults that need it."""
+"""Short runs on real servers. A run that had to leave out some faults can fail, but not pass."""
 
 import subprocess
 import sys
@@ -7,16 +7,17 @@ from pathlib import Path
 import pytest
 from deployments import DEPLOYMENTS
 
+from cases import EXIT_SKIPPED
+
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(400)]
-SKIPPED = 77
 
 
 def run(*args):
     code = subprocess.call(
         [sys.executable, Path(__file__).with_name("run.py"), "--seed", "589", *args]
     )
-    if code == SKIPPED:
-        pytest.skip("the store's server is not installed; run ./dev install")
+    if code == EXIT_SKIPPED:
+        pytest.skip("not all faults ran: they need root, nftables and the store's server")
     assert code == 0
 
 

@@ -22,6 +22,8 @@ DIES_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"]
 TIMEOUT_S = float(os.environ.get("PAWL_TEST_TIMEOUT_S", "20"))
 # For waits that only detect a hang. It ends before the limit in pytest.ini, whose message says less.
 HANG_TIMEOUT_S = 280
+# The exit code of a test program that could not run all of its checks, as in Meson and Automake.
+EXIT_SKIPPED = 77
 
 
 def die_with_parent():

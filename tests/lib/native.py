@@ -15,9 +15,8 @@ from pathlib import Path
 
 import pytest
 
-from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S
+from cases import BUILD, DIES_WITH_PARENT, EXIT_SKIPPED, HANG_TIMEOUT_S
 
-EXIT_SKIPPED = 77
 SANITIZER = os.environ.get("PAWL_SANITIZE")
 VALGRIND = [
     "valgrind",
