@@ -1,5 +1,6 @@
 # Builds the self-contained libraries on Linux, and tests them on real Linux, Windows and macOS.
 # The artifact "packages" leaves out a target whose build failed, and a system whose tests failed.
+# Without linux-x64 or win-x64, that artifact is not created.
 # This workflow passes actionlint, but has not run on GitHub yet.
 name: Platforms
 
@@ -146,6 +147,8 @@ jobs:
           pattern: passed-*
           merge-multiple: true
           path: build-dist
+      - name: linux-x64 and win-x64 must have passed their tests
+        run: ls build-dist/linux-x64/libpawl.so build-dist/win-x64/libpawl.dll
       - run: ./dev dist --pack
         env:
           PAWL_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}

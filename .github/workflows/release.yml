@@ -11,17 +11,34 @@ permissions:
   contents: read
 
 jobs:
+  version:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v4
+      - name: The tag must name the version
+        run: |
+          version=$(sed -n 's/^#define PAWL_VERSION "\(.*\)"$/\1/p' include/pawl.h)
+          if [ "$GITHUB_REF_NAME" != "v$version" ]; then
+            echo "::error::The tag is $GITHUB_REF_NAME, but include/pawl.h requires v$version."
+            exit 1
+          fi
+
   linux:
+    needs: version
     uses: ./.github/workflows/linux.yml
 
   platforms:
+    needs: version
     uses: ./.github/workflows/platforms.yml
 
   containers:
+    needs: version
     uses: ./.github/workflows/containers.yml
 
   release:
-    # A failed platform is already missing from the packages, so it does not stop the release.
+    # If linux-x64 or win-x64 has failed, there are no packages, and this job fails to download them.
+    # Any other failed target is missing from the packages, and does not stop the release.
     if: ${{ !cancelled() && needs.linux.result == 'success' }}
     needs: [linux, platforms]
     runs-on: ubuntu-latest
@@ -29,8 +46,6 @@ jobs:
       contents: write
     steps:
       - uses: actions/checkout@v4
-      - name: The tag must name the version
-        run: grep -F "PAWL_VERSION \"${GITHUB_REF_NAME#v}\"" include/pawl.h
       - uses: actions/download-artifact@v4
         with:
           name: packages
