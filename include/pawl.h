@@ -392,7 +392,8 @@ int pawl_client_open(const char *url, const struct pawl_client_options *opts,
  * @param flags    0 or PAWL_REDACT_REMOVE.
  * @param[out] buf Receives a string, truncated to fit. Must not overlap url.
  * @param size     Size of buf in bytes, at least 1.
- * @return PAWL_OK, PAWL_EURL or PAWL_ENOMEM. In all three cases buf is set.
+ * @return PAWL_OK, PAWL_EURL or PAWL_ENOMEM. In all three cases buf is set. PAWL_EINVAL, with buf
+ *         unchanged, if buf is NULL, size is 0 or a flag is unknown.
  * @note Thread-safe. A successful call does not change pawl_error_detail().
  */
 int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size);
@@ -792,6 +793,8 @@ const char *pawl_lock_owner(const struct pawl_lock *lock);
 
 /**
  * Get the lock name, without the client's prefix.
+ *
+ * For a multi-key lock, this is the first of its names in bytewise order.
  *
  * @return A string valid until the handle is freed.
  * @note Thread-safe.

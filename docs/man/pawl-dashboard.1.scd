@@ -14,7 +14,8 @@ The page shows locks, holders, wait queues and the store checks of
 *pawl-doctor*(1).
 
 The store is scanned only while there are requests. After a scan, the dashboard
-pauses for *--interval* or four times the scan's duration, whichever is longer.
+pauses for *--interval* or 20 times the duration of a scan, whichever is longer.
+That duration is the shorter one of the last two scans.
 The store checks run once a minute.
 
 Without a token, a Host header other than loopback is rejected, which prevents

@@ -245,7 +245,9 @@ void handle_request(void *arg, struct http_request *request)
         http_reply_header(request, "Allow", route->method);
     if (info->status == 503 || outcome == ORDER_IN_PROGRESS || outcome == TOO_MANY_WAITING)
         http_reply_header(request, "Retry-After", "1");
-    /* The next connection may reach another instance on the shared port. */
+    /* The instances share one port, and a connection stays with the instance that accepted it.
+     * Close the connection, so that a retry after an overload can reach another instance, and so
+     * that the requests of the demo page, which have workMs, are spread over all instances. */
     if (outcome == OVERLOADED || http_query(request, "workMs") != NULL)
         http_reply_header(request, "Connection", "close");
 }

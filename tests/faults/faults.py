@@ -407,7 +407,8 @@ def shard_added_and_drained(f):
     store = f.target.store
     source = store.primary()
     node = store.add_shard(**source.options)
-    f.outage()  # It may still be younger than the recovery period.
+    # The new node grants no locks until it has run for a recovery period, so give it time.
+    f.outage()
     keys = [HOT_SHARD, first_marker(source)]
     for target in (node, source):
         for key in f.rng.sample(keys, len(keys)):

@@ -153,7 +153,9 @@ static void wake_and_close_end_a_waiting_dispatch(void **state)
     for (size_t i = 0; i < N_OF(wait_phases_ms); i++) {
         struct pawl_client *client = open_client(s->url, NULL);
 
-        pause_ms(60); /* a dispatcher leaves the loop alone just after a blocking call */
+        /* Just after a blocking call, such as the one in open_client(), pawl_client_dispatch() does
+         * not wait in the event loop. Let that time pass, so that the test covers such a wait. */
+        pause_ms(60);
         start_dispatcher(&d[0], client, wait_phases_ms[i]);
         EXPECT_RESULT(pawl_client_wake(client), 0);
         EXPECT_RESULT(join_dispatcher(&d[0]), 0);

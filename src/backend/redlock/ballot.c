@@ -609,7 +609,8 @@ void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
 }
 
 /* This client does not know which nodes have the detached hold, so the release goes to all of them.
- * The ballot has no token, so find_sibling() finds no other hold to store in its place. */
+ * A normal release can replace its hold with another hold of the same owner and token (see
+ * send_release()). This ballot has no token, so the nodes only remove the detached hold. */
 void pawli_ballot_release_detached(struct pawli_ballot *ballot)
 {
     for (size_t i = 0; i < ballot->quorum->n_voters; i++)

@@ -24,7 +24,8 @@ from stores.base import free_port
 from stores.etcd import Etcd
 
 PATIENT = "command_timeout=10s&connect_timeout=10s&release_timeout=10s"
-LONG_MS = 3_600_000  # a shared lease of this length takes new entries for two minutes
+# With a lease of this length, locks that are acquired within two minutes share one etcd lease.
+LONG_MS = 3_600_000
 BEFORE_POLL_MS = 4500  # a waiter with this timeout gets the lock only if it is notified
 OWNER = "ab" * 16
 

@@ -310,9 +310,9 @@ static int classify_address(struct pawli_conn *conn, struct pawli_preflight *res
     if (pawli_is_known_by_shard(result))
         memcpy(result->run_id, shards->servers[0].run_id, sizeof result->run_id);
     conn->is_direct &= !result->is_sharded;
-    /* If plain INFO lacks the run id that a script reads on the server, a proxy is in between. Even
-     * a proxy with one shard is not a direct connection, because it may add another shard at any
-     * time. */
+    /* A proxy may reply to the client's INFO itself, but INFO inside a script always comes from the
+     * server. If the two replies do not have the same run id, a proxy is in between. Even a proxy
+     * with one shard is not a direct connection, because it may add another shard at any time. */
     if (strlen(shards->servers[0].run_id) == PAWLI_RUN_ID_SIZE - 1)
         conn->is_direct &= strcmp(result->run_id, shards->servers[0].run_id) == 0;
     /* Assume a proxy whenever the probes cannot rule it out: if scripts cannot read a run id, all

@@ -626,8 +626,9 @@ void pawli_primary_watch_node_state(struct pawli_primary_watch *watch, int code)
         watch->proof = (struct pawli_instant){ 0 };
         choose_role_query(watch);
         apply_dialer_lookup(watch->current, dialer);
-        /* Resolve the host name again soon. The client may adopt a recovery period from this
-         * handshake, and then grants locks only shortly after a DNS lookup. */
+        /* The handshake may show that other clients use a recovery period, which this client then
+         * adopts. With a recovery period, it grants locks only for PROOF_NS after each DNS lookup.
+         * So the next lookup must not wait for the longer LOOKUP_WITHOUT_RECOVERY_MS. */
         if (is_host_name(watch->current->endpoint))
             watch->lookup_ns = MIN(watch->lookup_ns, pawli_after_ns(LOOKUP_MS));
     }

@@ -22,12 +22,11 @@
 
 enum subject { ADDRESS, PROCESS };
 
-/* How many sentinels agree with a vote, and the shortest times for which any of them has named that
- * address and that process. */
+/* The sentinels that name the same primary as a given vote. */
 struct tally {
     size_t n_voters;
-    int64_t address_age_ms;
-    int64_t process_age_ms;
+    int64_t address_age_ms; /* for how long all of them have named the primary's address */
+    int64_t process_age_ms; /* for how long all of them have named the primary's run id */
 };
 
 /* ---- Reading a vote ---- */

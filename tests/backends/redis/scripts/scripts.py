@@ -51,7 +51,11 @@ class Scripts:
         )
 
     def run(self, name, keys, *args):
-        """The recovery settings come first: as a field of args[0] if that is a tuple."""
+        """Run a script, with the recovery settings before its other arguments.
+
+        Some scripts take several fields packed into their first argument. For those, args[0] is a
+        tuple of the fields, and the settings become the first field.
+        """
         packed = args and isinstance(args[0], tuple)
         settings = f"{self.period} {self.margin} -1 0" if self.period else ""
         args = (pack(settings, *args[0]), *args[1:]) if packed else (settings, *args)

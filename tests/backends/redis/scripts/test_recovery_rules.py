@@ -210,7 +210,10 @@ def test_contact_with_the_majority(evaluate, event, expected):
 
 
 def test_pong_that_waited_during_a_pause_proves_nothing_later(evaluate):
-    """The primary is also cut off, so it has learned nothing in the meantime."""
+    """A primary resumes and reads a pong that has waited in its socket during the pause.
+
+    The primary is cut off from then on, so CLUSTER NODES shows the same pong seconds later.
+    """
     for server, texts in captured("nodes: resumed with a waiting pong"):
         for delay_s in range(1, 6):
             later = texts | {"now_us": texts["now_us"] + delay_s * S}

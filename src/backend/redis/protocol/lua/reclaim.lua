@@ -60,9 +60,9 @@ for _, other in ipairs(can_share and {find_holder(record, hold.owner)} or list_h
   local is_newer = other.token - token >= 0
   if not is_own and (is_protected or is_newer) then return {PAWL_ENOTHELD, now_us} end
   if is_own and other.holds ~= '' then own = other end
-  -- A holder from before the data loss may list holds that were released since, so it is replaced
-  -- even if it is the caller's. The recovery period protects its live holds until they are
-  -- reclaimed.
+  -- The server may have lost a release, so a holder that it stored before the data loss can list
+  -- holds that have ended. Remove such a holder even if it has the caller's owner. Its live holds
+  -- stay safe until their clients reclaim them, because a recovering server grants no new locks.
   if not (is_own and is_reclaimed(other)) then table.insert(stale, other) end
 end
 -- The caller has a valid permit, so if the semaphore is full without it, one of the stored holders
