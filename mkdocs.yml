@@ -39,7 +39,6 @@ nav:
           - docs/modes/semaphore.md
           - docs/modes/multi-key.md
           - docs/modes/minimum-hold.md
-          - docs/modes/leader-election.md
   - .NET guides | .NET 指南:
       - docs/bindings/dotnet-endpoints.md
       - docs/bindings/dotnet-names.md
@@ -47,7 +46,6 @@ nav:
       - docs/bindings/dotnet-services.md
       - docs/bindings/dotnet-provider.md
       - docs/bindings/dotnet-reentrancy.md
-      - docs/bindings/dotnet-fencing.md
       - docs/bindings/dotnet-configuration.md
       - docs/bindings/dotnet-testing.md
       - docs/bindings/dotnet-monitoring.md

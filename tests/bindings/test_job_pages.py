@@ -119,12 +119,13 @@ def command(feed, tmp_path_factory):
     folder = tmp_path_factory.mktemp("jobs")
     (folder / "Directory.Build.props").write_text(PROJECT)
     main = documented("class ShopDb")
+    one_term = documented("lock:scheduler")  # test_mode_pages.py runs it
     program = "using Hangfire;\nusing MassTransit;\n" + main
     for code in [LONG_WAIT, OTHER_SERVICES, HANGFIRE, *code_blocks("csharp", "docs/jobs/*.md")]:
         if code.startswith("builder."):
             lines = code if BUILD_LINE in code else code + BUILD_LINE
             program = replace_once(program, BUILD_LINE, lines)
-        elif code != main:
+        elif code not in (main, one_term):
             name = re.search(r"class (\w+)", code)[1]
             (folder / f"{name}.cs").write_text(changed(code))
     service = documented("class DistributedLockService", "docs/migration.md")

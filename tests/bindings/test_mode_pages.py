@@ -1,4 +1,4 @@
-"""Runs the examples in docs/modes, stops each where it prints, and checks what it holds."""
+"""Runs the examples of the lock modes, stops each where it prints, and checks what it holds."""
 
 import os
 import re
@@ -19,11 +19,11 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("nuget")]
 
 # The names that each page locks, and the options with which a second holder gets in.
 PAGES = {
-    "leader-election": (["lock:scheduler"], None),
-    "minimum-hold": (["lock:report"], None),
-    "multi-key": (["lock:account:3", "lock:account:7"], None),
-    "read-write": (["lock:catalog"], "--shared"),
-    "semaphore": (["lock:exports"], "--limit=4"),
+    "jobs/leader": (["lock:scheduler"], None),
+    "modes/minimum-hold": (["lock:report"], None),
+    "modes/multi-key": (["lock:account:3", "lock:account:7"], None),
+    "modes/read-write": (["lock:catalog"], "--shared"),
+    "modes/semaphore": (["lock:exports"], "--limit=4"),
 }
 C_MAIN = """
 #include <stdlib.h>
@@ -49,7 +49,8 @@ def work(text):
 
 
 def example(page, language):
-    [code] = code_blocks(language, f"docs/modes/{page}.md")
+    names, _ = PAGES[page]
+    [code] = (code for code in code_blocks(language, f"docs/{page}.md") if names[0] in code)
     return code
 
 
@@ -96,7 +97,7 @@ def test_example_holds_its_lock_in_its_mode(language, page, redis, request):
             if sharing:
                 pawl(redis, "run", "-n", sharing, name, "--", "true", code=0)
             unlimited = "no maximum hold time" in pawl(redis, "show", name, code=0).out
-            assert unlimited == (page == "leader-election")
+            assert unlimited == (page == "jobs/leader")
         holder.finish()
     for name in names:
-        try_lock(redis, name, code=BUSY if page == "minimum-hold" else 0)
+        try_lock(redis, name, code=BUSY if page == "modes/minimum-hold" else 0)

@@ -27,7 +27,7 @@ var app = builder.Build();
 app.MapControllers();
 app.MapPost("/fence/{sku}", async (string sku, ILockProvider locks, ShopDb db) =>
 {
-    // Paste from docs/bindings/dotnet-fencing.md: new Fence(handle)
+    // Paste from docs/fencing.md: new Fence(handle)
 });
 app.MapPost("/assert-held/{sku}", async (string sku, ILockProvider locks, ShopDb db) =>
 {
