@@ -20,6 +20,9 @@
 #define HISTORY 40
 #define SUBSCRIBER "pawl:i:live"
 #define SOME_TIME_US 1000000000000000 /* larger script results are timestamps */
+/* The fake runs a script at one instant, while the clock of the real server advances. The TTLs on
+ * the two servers may therefore differ by less than this. */
+#define TTL_TOLERANCE_MS 20
 
 struct diff {
     struct sim_rng rng;
@@ -316,8 +319,11 @@ static bool same_line(const char *a, size_t a_len, const char *b, size_t b_len, 
         return false;
     x = strtoll(a + 1, NULL, 10);
     y = strtoll(b + 1, NULL, 10);
-    return x > 1000 && y > 1000 && llabs(x - y) < (script ? 20 : 2000) &&
-           (x < 200000000 || !script);
+    if (!script)
+        return x > 1000 && y > 1000 && llabs(x - y) < 2000;
+    /* Counts are below this range and tokens are above it, so they must be equal. near_expiry()
+     * allows for a TTL below the range. */
+    return y > TTL_TOLERANCE_MS && y < 200000000 && llabs(x - y) < TTL_TOLERANCE_MS;
 }
 
 static bool same(const struct fr_out *real, const struct fr_out *fake, bool script, bool timed)
@@ -347,7 +353,7 @@ static bool near_expiry(const struct diff *d)
 {
     for (int i = 0; i < FR_BUCKETS; i++)
         for (const struct fr_entry *e = d->fake.db.bucket[i]; e != NULL; e = e->next)
-            if (llabs(e->expire_ms - fr_now_ms(&d->fake.db)) <= 20)
+            if (llabs(e->expire_ms - fr_now_ms(&d->fake.db)) <= TTL_TOLERANCE_MS)
                 return true;
     return false;
 }
