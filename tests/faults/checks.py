@@ -240,6 +240,27 @@ def takeovers(history):
             )
 
 
+def expected_notifications(history, begin, end):
+    """Estimate how many notifications Redis sends for the handoffs between two times.
+
+    A handoff notifies the new holder. It also notifies the waiter that is now first, if that is an
+    exclusive waiter of another client: see invite_successor() in handoff.lua.
+    """
+    waiters = collections.defaultdict(list)
+    for op in history.ops:
+        if op.wait_ns and op.start <= end and begin <= op.got < NEVER:
+            waiters[op.key].append(op)
+    total = sum(begin <= order.end <= end for order in history.orders) // 2
+    for key, grants in history.grants.items():
+        for one, other in itertools.pairwise(grants):
+            if begin <= other.got <= end and other.start < one.release:
+                behind = [op for op in waiters[key] if op.start < other.got < op.got]
+                first = min(behind, key=lambda op: op.start, default=None)
+                is_invited = first and first.exclusive and first.client != other.client
+                total += 2 if is_invited else 1
+    return total
+
+
 @check("waiters acquire in time")
 def check_waits(history):
     for op, took, allowed in takeovers(history):
@@ -256,14 +277,9 @@ def check_waits(history):
         ):
             yield f"{one.key}: {other} came {(other.got - one.release) // MS} ms after the release"
     for begin, end, n_notifications in history.quiet_phases:
-        waited = sum(
-            begin <= other.got <= end and other.start < one.release
-            for grants in history.grants.values()
-            for one, other in itertools.pairwise(grants)
-        )
-        waited += sum(begin <= order.end <= end for order in history.orders) // 2
-        if n_notifications > 20 + 1.2 * waited:
-            yield f"{n_notifications} notifications for {waited} handoffs"
+        n_expected = expected_notifications(history, begin, end)
+        if n_notifications > 20 + 1.2 * n_expected:
+            yield f"{n_notifications} notifications, but the handoffs needed only {n_expected}"
 
 
 @check("every client and every lock makes progress after the faults")

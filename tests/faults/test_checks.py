@@ -63,6 +63,7 @@ def failed(lines, **settings):
 
 
 FIRST, SECOND = hold(1, 0, 5, 20), hold(2, 10, 22, 30)
+THIRD = hold(3, 15, 32, 40)
 OVERLAP = hold(1, 0, 5, 200) + SECOND
 UNRELEASED, AFTER_EXPIRY = hold(1, 0, 5), hold(2, 10, 2050, 2060)
 DOUBLE = "exclusion linearizable"
@@ -151,6 +152,8 @@ CASES = {
     "late handoff": ("waits", FIRST + hold(2, 10, 1900, 1901)),
     "late handoff in a stall": ("", FIRST + hold(2, 10, 1900, 1901) + fault(STALL, STORE, 9, 400)),
     "all waiters woken": ("waits", FIRST + SECOND + [(99, f"quiet {ns(0)} 50")]),
+    "next waiter invited": ("", FIRST + SECOND + THIRD + [(99, f"quiet {ns(0)} 23")]),
+    "more than the next waiter": ("waits", FIRST + SECOND + THIRD + [(99, f"quiet {ns(0)} 24")]),
     "progress": ("", FIRST + [(0, "opened worker1.1 1"), (99, f"quiet {ns(0)} 0")]),
     "idle client": ("progress", FIRST + [(0, "opened worker2.1 1"), (99, f"quiet {ns(0)} 0")]),
     "stuck lock": ("progress", FIRST + acquire(2, 0, "other.0.0") + [(99, f"quiet {ns(0)} 0")]),
