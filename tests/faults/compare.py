@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Runs pawl with its defaults and the usual SET NX lock through the same events, and prints what
-the application sees. Fails if pawl does harm where that lock does none. See README.md."""
+the application sees. Fails if work overlaps under pawl, or if pawl does harm where that lock does
+none. See README.md."""
 
 import argparse
 import bisect
@@ -497,14 +498,20 @@ def harms(event, counts, recipe):
 
 
 def judge(store, event, counts, recipe):
-    """Return each harm that only pawl does, with the bound that explains it or with None."""
+    """Return each harm that only pawl does, with the bound that explains it or with None.
+
+    An overlap breaks a guarantee of pawl, so it counts even if the recipe has one too.
+    """
+    if store == RECIPE:
+        return {}
     reasons = {
         harm: reason
         for stores, events, allowed, reason in reversed(BOUNDS)
         if store in stores and event in events
         for harm in allowed
     }
-    worse = harms(event, counts, recipe) - harms(event, recipe, recipe)
+    excused = harms(event, recipe, recipe) - {OVERLAP}
+    worse = harms(event, counts, recipe) - excused
     return {harm: reasons.get(harm) for harm in sorted(worse)}
 
 

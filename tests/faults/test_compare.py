@@ -48,7 +48,6 @@ def test_pawl_does_no_harm_where_the_recipe_does_none(events, stores):
 @pytest.mark.parametrize(
     "change, harm",
     [
-        ({"overlaps": 1}, compare.OVERLAP),
         ({"aborted": 1}, compare.ABORT),
         ({"during": {"hot": 0, "unique": 90}}, compare.OUTAGE["hot"]),
         ({"during": {"hot": 90, "unique": 0}, "new": 2}, compare.OUTAGE["unique"]),
@@ -65,6 +64,13 @@ def test_harm_counts_unless_the_recipe_does_it_too(change, harm):
     counts = HARMLESS | change
     assert compare.judge("redis", "slow:1.3", counts, HARMLESS) == {harm: None}
     assert compare.judge("redis", "slow:1.3", counts, counts) == {}
+
+
+@pytest.mark.parametrize("n_recipe_overlaps", [0, 1, 500])
+def test_overlap_counts_whatever_the_recipe_does(n_recipe_overlaps):
+    counts, recipe = HARMLESS | {"overlaps": 1}, HARMLESS | {"overlaps": n_recipe_overlaps}
+    assert compare.judge("redis", "slow:1.3", counts, recipe) == {compare.OVERLAP: None}
+    assert compare.judge(compare.RECIPE, "slow:1.3", recipe, recipe) == {}
 
 
 @pytest.mark.parametrize("change", [{"overlaps": 1}, {"error": 1000}, {"recovery_s": math.inf}])
