@@ -129,7 +129,7 @@ static void contend(struct fixture *fx)
         return;
     expect_excluded(fx, held, 0);
     fx->short_timeouts = true;
-    expect_excluded(fx, held, 20);
+    expect_excluded(fx, held, slack_ms(20)); /* long enough to subscribe and join the queue */
     check_held(fx, held, 1);
     checked_release(fx, held, 0);
 }

@@ -14,6 +14,10 @@
 #define HANG_S 20   /* abort a scenario that hangs */
 #define SLOW_MAX 50 /* reruns allowed for timeouts caused by machine load */
 #define SWEEPS_MAX 8
+/* The number of points varies from run to run. On a busy machine, for example, a short wait can end
+ * before the waiter has joined the queue. So a sweep ends only if this many runs in a row do not
+ * reach a point. */
+#define MISSES_MAX 10
 
 /* Compared before and after a scenario to detect leaks. */
 struct resource_usage {
@@ -221,6 +225,7 @@ static void run_sweep(void **state)
     struct faults_seen seen;
     struct fixture fx;
     unsigned n_slow = 0;
+    unsigned n_misses = 0;
     unsigned n = 0;
 
     if (broken)
@@ -239,17 +244,23 @@ static void run_sweep(void **state)
     do {
         seen = run(sweep, only_point > 0 ? only_point : 1 + n * step_of(sweep), &fx);
         expect_clean(&fx, &before, &seen);
-        n += !fx.slow;
-        n_slow += fx.slow;
+        if (fx.slow) {
+            n_slow++;
+        } else if (seen.hit) {
+            n++;
+            n_misses = 0;
+        } else {
+            n_misses++;
+        }
         if (n_slow > SLOW_MAX)
             fail_msg("%s: fails repeatedly without an injected fault", fx.key);
-    } while ((seen.hit || fx.slow) && only_point == 0);
+    } while (n_misses < MISSES_MAX && only_point == 0);
     assert_int_equal(keys_without_ttl(server), 0);
     broken = false;
     if (only_point > 0)
         print_message("%s: %s() called from %#zx\n", fx.key, seen.call, seen.from);
     else
-        print_message("%s, %s: %u points, %lld ms\n", scenario->name, sweep->name, n - 1,
+        print_message("%s, %s: %u points, %lld ms\n", scenario->name, sweep->name, n,
                       (long long)(now_ms() - began_ms));
 }
 
