@@ -141,5 +141,5 @@ def test_conflict_with_an_internal_key_is_reported(redis):
         redis("RPUSH", key, "x")
         done = pawl(redis, "run", "k", "--", "true")  # despite the unlimited wait
         assert done.code == REFUSED and "an internal pawl:* key" in done.err, done
-        assert "no answer" not in done.err, done
+        assert len(done.err.splitlines()) == 1, "a refusal is not retried like an outage"
         redis("DEL", key)
