@@ -323,15 +323,26 @@ static void system_cas_are_kept_if_files_disappear(void **state)
 
 /* ---- protocol mismatches ---- */
 
+/* Redis normally waits for the end of the "command", and the handshake times out. But the header of
+ * the ClientHello can contain a line feed, as with OpenSSL 3.5. Redis then replies with an error,
+ * which proves that the port does not use TLS. */
 static void tls_to_a_plain_port_is_reported(void **state)
 {
     struct server *s = *state;
     struct pawl_client_options opts = { PAWL_SIZE };
+    struct pawl_client *client;
     char url[64];
+    bool has_reply;
+    int rc;
 
     opts.connect_timeout_ms = slack_ms(600);
     snprintf(url, sizeof url, "rediss://localhost:%d", s->port);
-    EXPECT_RESULT(try_url(url, &opts), PAWL_ETLS);
+    client = open_only(url, &opts);
+    rc = outcome(client);
+    has_reply = strstr(pawl_error_detail(), "wrong version number") != NULL;
+    EXPECT_RESULT(rc, has_reply ? PAWL_EADDRESS : PAWL_ETLS);
+    assert_non_null(strstr(pawl_error_detail(), "TLS handshake"));
+    pawl_client_close(client);
 }
 
 static void plain_to_a_tls_port_is_reported(void **state)
