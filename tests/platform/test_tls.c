@@ -229,6 +229,36 @@ static void client_certificate_is_sent(void **state)
     fixture_stop(&p);
 }
 
+/* The server sends an alert and closes the connection. If the client sees only the reset, it tries
+ * again, so a wait ends with the alert of a later attempt. */
+static void expect_refused_client(const struct fixture *p, const struct pawl_client_options *opts)
+{
+    struct pawl_client *client = open_only(p->server->tcp_url, opts);
+
+    EXPECT_RESULT(pawl_client_ready(client, slack_ms(20000)), PAWL_EADDRESS);
+    assert_non_null(strstr(pawl_error_detail(), "alert"));
+    pawl_client_close(client);
+}
+
+static void refused_client_certificate_is_a_configuration_error(void **state)
+{
+    struct pawl_client_options opts;
+    char cert[128];
+    char key[128];
+    struct fixture p;
+
+    (void)state;
+    fixture_start(&p, "good", "tls-auth-clients yes");
+    opts = trusting(&p);
+    expect_refused_client(&p, &opts); /* without a certificate */
+    snprintf(cert, sizeof cert, "%s", certs_path(p.folder, "stranger.crt"));
+    snprintf(key, sizeof key, "%s", certs_path(p.folder, "stranger.key"));
+    opts.cert_file = cert;
+    opts.key_file = key;
+    expect_refused_client(&p, &opts);
+    fixture_stop(&p);
+}
+
 static void insecure_is_logged(void **state)
 {
     static struct log_buffer logs;
@@ -454,6 +484,7 @@ int main(void)
         cmocka_unit_test(reason_is_in_the_detail),
         cmocka_unit_test(address_must_be_in_the_certificate),
         cmocka_unit_test(client_certificate_is_sent),
+        cmocka_unit_test(refused_client_certificate_is_a_configuration_error),
         cmocka_unit_test(insecure_is_logged),
         cmocka_unit_test(ca_file_is_reloaded_on_reconnect),
         cmocka_unit_test(system_cas_are_reloaded_on_reconnect),

@@ -110,6 +110,22 @@ static void release_after_data_loss_reports_lost(void **state)
     pawl_client_close(client);
 }
 
+/* A restart can be over in a moment, and the release would then still be confirmed. */
+static void release_waits_for_the_first_second_of_an_outage(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_lock *lock = acquire_ok(client, "job", 30000, 0);
+    int64_t start_ms = now_ms();
+
+    server_kill(s);
+    EVENTUALLY(5000, pawl_client_ready(client, 0) != 0);
+    assert_true(release_and_free(lock) < 0);
+    assert_true(now_ms() - start_ms >= 1000);
+    server_relaunch(s);
+    pawl_client_close(client);
+}
+
 static void release_that_starts_a_minimum_hold_waits_through_an_outage(void **state)
 {
     struct server *s = *state;
@@ -282,6 +298,7 @@ int main(void)
         SERVED(converted_record_is_released_by_the_script),
         SERVED(resent_release_succeeds),
         SERVED(release_after_data_loss_reports_lost),
+        SERVED(release_waits_for_the_first_second_of_an_outage),
         SERVED(release_that_starts_a_minimum_hold_waits_through_an_outage),
         SERVED(resent_release_of_one_of_two_counts_once),
         SERVED(release_works_at_the_memory_limit),
