@@ -138,6 +138,40 @@ def tables(run):
     return "\n\n".join([f"*{caption(run)}.*", *(table(*item) for item in run["workloads"].items())])
 
 
+def worst_of_overload(rows):
+    """Return a sample with the worst value of each column in one store's flash sales."""
+    samples = [sample for row in rows.values() for sample in row]
+    worst = {"of_capacity": min(figure(row, "of_capacity") for row in overloaded(rows).values())}
+    for column in ("late_ms", "errors", "free_ms", "drain_ms", "lost"):
+        worst[column] = max(values_of(samples, column))
+    return worst
+
+
+def overloaded(rows):
+    """Select the rows of a flash sale, such as "Mutex, 2 ×", whose arrivals exceed the capacity."""
+    return {name: samples for name, samples in rows.items() if float(name.split()[-2]) > 1}
+
+
+def flash_sale_tables(run):
+    """Like tables(), but two summaries replace the tables of the individual stores."""
+    stores, others = {}, {}
+    for title, rows in run["workloads"].items():
+        is_store = any(values_of(samples, "of_capacity") for samples in rows.values())
+        (stores if is_store else others)[title] = rows
+    rates = [["Grants/s", *stores], ["---"] + ["--:"] * len(stores)]
+    for name in dict.fromkeys(name for rows in stores.values() for name in overloaded(rows)):
+        rates.append([name, *(cell(rows.get(name, []), "grants_s") for rows in stores.values())])
+    worst = {store: [worst_of_overload(rows)] for store, rows in stores.items()}
+    return "\n\n".join(
+        [
+            f"*{caption(run)}.*",
+            markdown(rates),
+            table("Worst case", worst),
+            *(table(*item) for item in others.items()),
+        ]
+    )
+
+
 def loss(candidates, column):
     """Return pawl's figure as a multiple of the best peer's, or "" unless that peer is better."""
     figures = {name: figure(samples, column) for name, samples in candidates.items()}
@@ -285,6 +319,7 @@ def flash_sale_chart(run):
 def main():
     latest = {group: results.load(results.FOLDER / f"{group}.json") for group in GROUPS}
     sections, earlier = {group: tables(run) for group, run in latest.items()}, []
+    sections["flash_sale"] = flash_sale_tables(latest["flash_sale"])
     for group in GROUPS:
         for run, peers in results.earlier_runs(group, latest[group]):
             earlier.append((group, only(run, peers)))
