@@ -8,7 +8,7 @@ permissions:
   contents: read
 
 env:
-  TEST_JOBS: "4" # as in .ci/run
+  TEST_JOBS: "6" # as in .ci/run
 
 jobs:
   tests:

@@ -38,6 +38,8 @@ jobs:
               for store in redis sentinel cluster redlock postgresql etcd zookeeper file; do
                 ./dev fault-injection --store "$store" --minutes 5
               done
+          - name: Spin models
+            run: ./dev test --all model
           - name: Mutants
             run: ./dev mutants
           - name: Fuzzing

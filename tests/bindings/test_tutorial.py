@@ -102,6 +102,7 @@ def test_commands_use_no_syntax_that_differs_between_shells():
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(900)  # This also makes its group, which takes longest, start early.
 @pytest.mark.xdist_group("nuget")
 def test_steps_print_what_the_page_shows(feed, redis, terminal, tmp_path):
     commands = (block for block in code_blocks("sh", PAGE) if not block.startswith("docker "))

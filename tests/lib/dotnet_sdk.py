@@ -18,6 +18,8 @@ import dotnet_cli
 
 ARTIFACTS = Path(BUILD, "dotnet")
 ENVIRONMENT = dotnet_cli.environment(ARTIFACTS)
+# The SDK's tools end too soon to gain from these optimizations, which cost CPU time.
+BUILD_ENVIRONMENT = {"DOTNET_TieredPGO": "0", "DOTNET_gcServer": "0"}
 NUGET_CACHE = Path(ENVIRONMENT["NUGET_PACKAGES"])
 NUGET_UNREACHABLE = "error NU1301"
 RUN_ID = os.environ.get("PYTEST_XDIST_TESTRUNUID") or uuid.uuid4().hex
@@ -64,7 +66,7 @@ def msbuild(verb, project, *arguments, artifacts=ARTIFACTS, env=None):
         "-p:EnableSourceControlManagerQueries=false",
         f"-p:PawlLibrary={Path(BUILD, 'lib/libpawl.so.0').resolve()}",
         *arguments,
-        env={"DOTNET_TieredPGO": "0", "DOTNET_gcServer": "0", **(env or {})},
+        env={**BUILD_ENVIRONMENT, **(env or {})},
     )
 
 
@@ -143,6 +145,12 @@ class Application:
     def publish(self, *arguments):
         with setup_step.running(f"publishing {self.folder.name}"):
             run(
-                "publish", "-o", self.output, "--disable-build-servers", *arguments, cwd=self.folder
+                "publish",
+                "-o",
+                self.output,
+                "--disable-build-servers",
+                *arguments,
+                cwd=self.folder,
+                env=BUILD_ENVIRONMENT,
             )
         return self.output
