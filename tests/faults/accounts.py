@@ -323,6 +323,8 @@ def balances(store, events, parent_folder):
         stderr=subprocess.STDOUT,
         text=True,
         check=False,
+        # Linux shares the CPU among sessions. A starved proxy would lengthen the trial's outage.
+        start_new_session=True,
     )
     verdict = "ok" if trial.returncode == 0 else "FAILED"
     print(f"{verdict}: {events} on {store}: {trial.stdout}", end="", flush=True)
