@@ -27,6 +27,7 @@
 
 #define KILL_WARNING_NS (2000 * NS_PER_MS)
 #define LEFTOVER_DRAIN_NS (1000 * NS_PER_MS)
+#define RELEASE_CHECK_NS (100 * NS_PER_MS)
 
 enum supervisor_state {
     SUPERVISOR_ACQUIRING,
@@ -35,6 +36,7 @@ enum supervisor_state {
     SUPERVISOR_STOPPING,  /* SIGTERM was sent, and SIGKILL follows */
     SUPERVISOR_LINGERING, /* the job has exited, but some descendants have not */
     SUPERVISOR_RELEASING,
+    SUPERVISOR_RETRYING_RELEASE, /* the release has failed, and the library is retrying it */
     SUPERVISOR_DONE
 };
 
@@ -59,7 +61,10 @@ struct supervisor {
     int64_t lease_ns;
     bool renewal_overdue;
     const char *renewal_error; /* why the renewal is overdue, or NULL if that is unknown */
+    int64_t min_hold_end_ns;
+    uint64_t n_earlier_releases; /* what count_releases() returned before the lock's release */
     bool release_confirmed;
+    bool exit_requested; /* pawl has received a signal such as SIGTERM, or was killed */
 
     pid_t job;       /* 0 before the job starts and after it is reaped */
     int64_t term_ns; /* when the processes that have outlived the job receive SIGTERM, or 0 */
@@ -98,12 +103,32 @@ static void on_released(void *arg, int result)
         print_notice(_("the job reentered the lock without releasing it; it stays held until "
                        "it is released or its lease expires"));
     }
-    s->state = SUPERVISOR_DONE;
+    s->state =
+        is_failure(result) && !pawl_is_lost(result) ? SUPERVISOR_RETRYING_RELEASE : SUPERVISOR_DONE;
+}
+
+/* Returns how many releases the store has confirmed, including those that were retried. */
+static uint64_t count_releases(const struct supervisor *s)
+{
+    struct pawl_stats stats = { .size = sizeof stats };
+
+    (void)pawl_client_stats(s->request.client, &stats);
+    return stats.releases;
+}
+
+/* Returns whether pawl must keep running while the library retries a failed release. The store
+ * applies --min-hold only when it gets the release. If pawl exited during an outage, the lock would
+ * end with its lease, and a host that starts late would repeat the job. */
+static bool must_await_release(const struct supervisor *s)
+{
+    return s->min_hold_end_ns > s->valid_until_ns && boot_ns() < s->valid_until_ns &&
+           !s->exit_requested && count_releases(s) == s->n_earlier_releases;
 }
 
 static void release_lock(struct supervisor *s)
 {
     s->state = SUPERVISOR_RELEASING;
+    s->n_earlier_releases = count_releases(s);
     if (s->lock == NULL || pawl_lock_release_async(s->lock, on_released, s) < 0)
         s->state = SUPERVISOR_DONE;
 }
@@ -289,7 +314,8 @@ static void check_deadlines(struct supervisor *s)
 
     if (!has_processes(s)) {
         publish_deadline(s, 0);
-        set_timer(s->timer, 0);
+        set_timer(s->timer,
+                  s->state == SUPERVISOR_RETRYING_RELEASE ? now_ns + RELEASE_CHECK_NS : 0);
         return;
     }
     if (left > 0)
@@ -375,6 +401,7 @@ static void start_job(struct supervisor *s)
         return;
     }
     s->job = job;
+    s->min_hold_end_ns = now_ns + s->run->lock.options.min_hold_ms * NS_PER_MS;
     notify_frontend(s, RUN_STARTED, 0);
     s->state = SUPERVISOR_RUNNING;
     check_deadlines(s);
@@ -533,6 +560,9 @@ static void forward_signal(const struct supervisor *s, int sig, bool sent_to_gro
 
 static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
 {
+    bool requests_exit = (sig == SIGINT || sig == SIGQUIT || sig == SIGTERM) && !is_ignored(s, sig);
+
+    s->exit_requested |= requests_exit;
     if (s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED) {
         handle_signal_while_waiting(s, sig);
     } else if (s->state == SUPERVISOR_RUNNING) {
@@ -544,7 +574,7 @@ static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
          * logout. */
         if (sig == SIGTSTP && !is_ignored(s, sig))
             notify_frontend(s, RUN_STOPPED, sig);
-        if ((sig == SIGINT || sig == SIGQUIT || sig == SIGTERM) && !is_ignored(s, sig)) {
+        if (requests_exit) {
             s->exit_signal = sig;
             stop_job(s, 128 + sig, strsignal(sig));
         }
@@ -572,6 +602,7 @@ static void read_signals(struct supervisor *s)
 static void on_frontend_exit(struct supervisor *s)
 {
     s->socket = -1;
+    s->exit_requested = true;
     if (s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED) {
         abort_wait(s, EXIT_LOST);
     } else if (s->state == SUPERVISOR_RUNNING || s->state == SUPERVISOR_LINGERING) {
@@ -633,6 +664,8 @@ static void poll_once(struct supervisor *s)
     if (s->state != SUPERVISOR_DONE)
         (void)pawl_client_dispatch(s->request.client, 0);
     reap_children(s);
+    if (s->state == SUPERVISOR_RETRYING_RELEASE && !must_await_release(s))
+        s->state = SUPERVISOR_DONE;
 }
 
 static int supervisor_init(struct supervisor *s)

@@ -36,7 +36,9 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 
 *--min-hold TIME*
 	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
-	Without --wait, this option implies --on-busy fail.
+	Without --wait, this option implies --on-busy fail. The release stores this time, so if
+	the store is down when COMMAND exits, pawl retries the release until the lease ends. SIGINT,
+	SIGQUIT and SIGTERM end that wait.
 
 *-s, --shared*
 	Acquire a shared (read) lock.
