@@ -502,15 +502,15 @@ def judge(store, event, counts, recipe):
 
     An overlap breaks a guarantee of pawl, so it counts even if the recipe has one too.
     """
-    if store == RECIPE:
-        return {}
     reasons = {
         harm: reason
         for stores, events, allowed, reason in reversed(BOUNDS)
         if store in stores and event in events
         for harm in allowed
     }
-    excused = harms(event, recipe, recipe) - {OVERLAP}
+    excused = harms(event, recipe, recipe)
+    if store != RECIPE:
+        excused.discard(OVERLAP)
     worse = harms(event, counts, recipe) - excused
     return {harm: reasons.get(harm) for harm in sorted(worse)}
 
