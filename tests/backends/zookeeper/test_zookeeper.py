@@ -398,10 +398,15 @@ def write_to_a_node_of_another_session_renews_nothing(zk):
 
 def reentry_with_a_shorter_lease_uses_the_nodes_session(zk):
     owner = "ab" * 16
-    with Actor(zk.url) as client:
+    proxy, url = zk.proxy()
+    with Actor(url + "&command_timeout=10s") as client:
         client.hold("outer", owner=owner)
-        await_true(lambda: int(client.query("remaining", "outer")[0]) < 29500, "500 ms to pass")
+        n_connections = len(proxy.pairs)
+        # The re-entry writes what is left of the lease. Within the first tick, that length would
+        # select the node's session anyway.
+        await_true(lambda: int(client.query("remaining", "outer")[0]) < 28500, "1 s to pass")
         assert client.acquire("inner", lease=5000, flags=NO_RENEW, owner=owner) == "PAWL_OK"
+        assert len(proxy.pairs) == n_connections, "the re-entry has opened another session"
 
 
 def reader_keeps_waiting_for_a_writer(zk):
