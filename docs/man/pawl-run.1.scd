@@ -37,8 +37,8 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 *--min-hold TIME*
 	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
 	Without --wait, this option implies --on-busy fail. The release stores this time, so if
-	the store is down when COMMAND exits, pawl retries the release until the lease ends. SIGINT,
-	SIGQUIT and SIGTERM end that wait.
+	the release fails, pawl retries it until the lease ends. An enclosing *timeout*(1) or *pawl run*
+	counts that wait as part of its job. SIGINT, SIGQUIT and SIGTERM end the wait within seconds.
 
 *-s, --shared*
 	Acquire a shared (read) lock.
