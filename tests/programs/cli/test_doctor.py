@@ -442,19 +442,9 @@ def test_acl_rule_suffices_and_missing_permissions_are_named():
         assert len(commands) > 25
         for command in commands:
             url = user(redis, "-" + command)
-            done = pawl(
-                url,
-                "run",
-                "--prefix",
-                "p:",
-                "--wait",
-                "300ms",
-                "--lease",
-                "300ms",
-                "x",
-                "--",
-                "true",
-            )
+            run = "run --prefix p: --wait 300ms x -- true".split()
+            done = pawl(url + "?release_timeout=300ms", *run)
+            redis("DEL", "p:x")  # The release may have been denied.
             assert done.code in (0, 247, 248, 251, 252), (command, done)
             assert done.code == 0 or done.err, command
             # The last five are for replica_acks and clusters, which this server does not use.

@@ -326,7 +326,7 @@ def test_commands_agree_on_the_verdict(redis):
         assert output.code == USAGE and redis("EXISTS", "k") == 1
 
     assert pawl(redis, "show", "k").code == 1
-    with held(redis):
+    with held(redis, "k", "--lease", "1h"):  # A renewal would undo the PERSIST.
         compare("healthy")
         redis("PERSIST", "k")
         compare("no-expiry")
