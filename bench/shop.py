@@ -7,6 +7,7 @@ a multiple of its capacity. A sample lasts 20 s, of which the last 12 s count.
 
 import argparse
 import contextlib
+import functools
 import itertools
 import socket
 import statistics
@@ -51,14 +52,15 @@ def measure(store, library, products, load):
     """Return a sample, with the columns of report.py."""
     with contextlib.ExitStack() as stack, ThreadPoolExecutor(N_PROCESSES) as pool:
         if store == "Redis":
-            server, driver_type = stack.enter_context(Redis()).members[0], RedisDriver
+            server = stack.enter_context(Redis()).members[0]
             server("CONFIG", "SET", "appendonly", "no")
+            start_driver = functools.partial(RedisDriver, server, server.port)
         else:
             server = stack.enter_context(
                 PostgreSQL(settings={"fsync": "on", "max_connections": 500})
             )
-            driver_type = PostgreSQLDriver
-        drivers = [stack.enter_context(driver_type(server)) for _ in range(N_PROCESSES)]
+            start_driver = functools.partial(PostgreSQLDriver, server)
+        drivers = [stack.enter_context(start_driver()) for _ in range(N_PROCESSES)]
         for driver in drivers:
             stack.callback(driver.kill)
             driver.request("run", library, 1, 1, 0, 0)  # connects
