@@ -8,6 +8,7 @@ from pathlib import Path
 
 from cases import SOURCE
 from stores.base import Store
+from stores.postgresql import PostgreSQL
 
 ENVIRONMENT = dict(os.environ)  # pytest changes os.environ while other threads start programs.
 
@@ -56,6 +57,11 @@ def run(command, store, timeout_s, case, may_pause, env=None):
     )
     if may_pause:
         env["PAWL_TEST_CONTROLLER"] = "1"
+    # PostgreSQL reads all holders of a semaphore at each release. Freeing the default crowd of
+    # 2,000 takes over 4 s on an idle machine, and longer than the case's time limit on a busy one.
+    # A crowd of 500 still exceeds the limits on a client's batches and requests in flight.
+    if isinstance(store, PostgreSQL) and case.startswith("load_crowd_keeps_the_permits"):
+        env.setdefault("CROWD_SIZE", "500")
     output = ""
     with subprocess.Popen(
         [*command, store.url],
