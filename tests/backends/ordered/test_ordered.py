@@ -18,6 +18,8 @@ from pawl_cli import USAGE, pawl, try_lock
         "leases_with_lost_and_late_messages",
         "sessions_with_partitions",
         "sessions_with_lost_messages",
+        "skipping_with_wrong_liveness_checks",
+        "skipping_with_wrong_liveness_checks_and_lost_messages",
     ],
 )
 def test_simulation_passes_1000_seeds(case):

@@ -97,7 +97,7 @@ static bool believes_it_holds(const struct job *job)
 
 static bool is_undisturbed(const struct job *job)
 {
-    return world.settings.loss_ppm == 0 && !job->client->was_cut;
+    return world.settings.loss_ppm == 0 && !job->client->was_cut && !job->client->was_skipped;
 }
 
 /* Whether the store has the job's hold in an entry that no other entry blocks. */
@@ -525,30 +525,35 @@ static void inject_fault(bool may_disturb_all)
         client_cut(client);
 }
 
-static void run_seeds(bool has_sessions, int64_t loss_ppm)
+/* Varies the `base` settings with the seed. */
+static struct settings settings_for(struct settings base, uint64_t seed)
+{
+    base.n_clients = 2 + (int)(seed % 5);
+    base.delay_max_ns = (seed % 7 < 3 ? 2 : 30) * MS;
+    base.has_late_writes = !base.has_sessions && base.loss_ppm > 0 && seed % 2 == 1;
+    base.shares_leases = !base.has_sessions && !base.skips_waiters && seed % 4 >= 2;
+    base.has_no_watches = base.skips_waiters;
+    base.notifies = base.skips_waiters && seed % 4 >= 2;
+    return base;
+}
+
+static void run_seeds(struct settings base)
 {
     const char *count = getenv("PAWL_SIM_SEEDS"), *first = getenv("PAWL_SIM_FIRST_SEED");
     uint64_t seed = first != NULL ? strtoull(first, NULL, 10) : 0;
     uint64_t end = seed + (count != NULL ? strtoull(count, NULL, 10) : 60);
     int n_grants = 0, n_losses = 0;
-    int64_t n_reused_leases = 0;
+    int64_t n_reused_leases = 0, n_skipped_alive = 0, n_spared_dead = 0;
 
     for (; seed < end; seed++) {
-        bool has_late_writes = !has_sessions && loss_ppm > 0 && seed % 2 == 1;
-
-        start(seed, (struct settings){ .has_sessions = has_sessions,
-                                       .n_clients = 2 + (int)(seed % 5),
-                                       .delay_max_ns = (seed % 7 < 3 ? 2 : 30) * MS,
-                                       .loss_ppm = loss_ppm,
-                                       .has_late_writes = has_late_writes,
-                                       .shares_leases = !has_sessions && seed % 4 >= 2 });
+        start(seed, settings_for(base, seed));
         int limit = seed % 3 == 0 ? (int)between(1, 4) : 0;
         for (int i = 0; i < 80; i++) {
             start_random_job(limit, seed % 3 == 1);
             if (seed % 23 == 0)
                 add_to_crowd(limit, seed % 3 == 1);
             if (one_in(8))
-                inject_fault(loss_ppm > 0);
+                inject_fault(base.loss_ppm > 0);
             if (!one_in(2))
                 world_run(between(1, one_in(10) ? 4000 : 300) * MS);
         }
@@ -556,34 +561,49 @@ static void run_seeds(bool has_sessions, int64_t loss_ppm)
         n_grants += run.n_grants;
         n_losses += run.n_losses;
         n_reused_leases += world.n_reused_leases;
+        n_skipped_alive += world.n_skipped_alive;
+        n_spared_dead += world.n_spared_dead;
     }
     print_message("%d grants, %d losses\n", n_grants, n_losses);
     assert_true(count != NULL || (n_grants > 500 && n_losses > 0));
-    assert_true(count != NULL || has_sessions || n_reused_leases > 100);
+    assert_true(count != NULL || base.has_sessions || base.skips_waiters || n_reused_leases > 100);
+    assert_true(count != NULL || base.lie_ppm == 0 || (n_skipped_alive > 0 && n_spared_dead > 0));
 }
 
 static void leases_with_partitions(void **state)
 {
     (void)state;
-    run_seeds(false, 0);
+    run_seeds((struct settings){ 0 });
 }
 
 static void leases_with_lost_and_late_messages(void **state)
 {
     (void)state;
-    run_seeds(false, 40000);
+    run_seeds((struct settings){ .loss_ppm = 40000 });
 }
 
 static void sessions_with_partitions(void **state)
 {
     (void)state;
-    run_seeds(true, 0);
+    run_seeds((struct settings){ .has_sessions = true });
 }
 
 static void sessions_with_lost_messages(void **state)
 {
     (void)state;
-    run_seeds(true, 40000);
+    run_seeds((struct settings){ .has_sessions = true, .loss_ppm = 40000 });
+}
+
+static void skipping_with_wrong_liveness_checks(void **state)
+{
+    (void)state;
+    run_seeds((struct settings){ .skips_waiters = true, .lie_ppm = 300000 });
+}
+
+static void skipping_with_wrong_liveness_checks_and_lost_messages(void **state)
+{
+    (void)state;
+    run_seeds((struct settings){ .skips_waiters = true, .lie_ppm = 300000, .loss_ppm = 40000 });
 }
 
 /* ---- Scenarios ---- */
@@ -628,6 +648,50 @@ static struct job *enqueue(int client, const struct job *same_owner)
     job_start(job);
     world_run(20 * MS);
     return job;
+}
+
+static void start_skipping(int n_clients)
+{
+    start(0, (struct settings){ .n_clients = n_clients,
+                                .delay_max_ns = MS,
+                                .has_no_watches = true,
+                                .skips_waiters = true });
+}
+
+static void waiter_behind_a_skipped_one_gets_the_lock_at_once(void **state)
+{
+    (void)state;
+    start_skipping(3);
+    struct job *holder = enqueue(0, NULL);
+    (void)enqueue(1, NULL);
+    struct job *next = enqueue(2, NULL);
+    client_cut(&world.clients[1]);
+    release(holder, 0);
+    world_run(200 * MS);
+    assert_true(next->state == HOLDING);
+    stop();
+}
+
+/* The client's cached queue still has the skipped waiter, right behind the permit that it frees. */
+static void waiter_that_was_skipped_by_mistake_queues_again(void **state)
+{
+    struct job *queued[5];
+
+    (void)state;
+    start_skipping(2);
+    for (int i = 0; i < 5; i++) {
+        queued[i] = job_start(job_new(i == 1 || i == 2, 2, 3000 * MS));
+        world_run(10 * MS);
+    }
+    struct job *skipped = queued[2];
+    world.settings.lie_ppm = 1000000;
+    release(queued[0], 0);
+    while (!skipped->client->was_skipped)
+        world_run(1);
+    world.settings.lie_ppm = 0;
+    release(queued[1], 0);
+    stop();
+    assert_int_equal(run.n_grants, 5);
 }
 
 /* With leases, an owner's entries all have the same key. */
@@ -1318,7 +1382,11 @@ int main(void)
         cmocka_unit_test(leases_with_lost_and_late_messages),
         cmocka_unit_test(sessions_with_partitions),
         cmocka_unit_test(sessions_with_lost_messages),
+        cmocka_unit_test(skipping_with_wrong_liveness_checks),
+        cmocka_unit_test(skipping_with_wrong_liveness_checks_and_lost_messages),
         cmocka_unit_test(crashed_waiter_does_not_block_free_permits),
+        cmocka_unit_test(waiter_behind_a_skipped_one_gets_the_lock_at_once),
+        cmocka_unit_test(waiter_that_was_skipped_by_mistake_queues_again),
         cmocka_unit_test(late_event_does_not_hide_the_owners_next_entry),
         cmocka_unit_test(short_wait_gets_a_permit_whose_release_its_client_has_not_seen),
         cmocka_unit_test(acquires_of_one_loop_iteration_keep_their_order),

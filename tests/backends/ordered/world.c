@@ -28,6 +28,21 @@ struct message {
     int64_t sent_ns;
     bool loses_reply;
     int result;
+    const struct pawli_entry *admitted; /* the entries that got the lock from this removal */
+    size_t n_admitted;
+};
+
+/* A report to a client that an entry has got the lock. */
+struct notification {
+    struct pawli_timer timer;
+    struct client *client;
+    const struct pawli_entry *entry;
+};
+
+/* The client that has created an entry. */
+struct creator {
+    int64_t created;
+    struct client *client;
 };
 
 struct watcher {
@@ -70,6 +85,8 @@ static struct {
     size_t n_nodes;
     struct shared_write shared_writes[SHARED_WRITES_MAX];
     size_t n_shared_writes;
+    struct creator creators[NODES_MAX];
+    size_t n_creators;
     int64_t last_session;
     bool is_running; /* selects the server's clock */
 } server;
@@ -339,6 +356,93 @@ void world_delete(const struct pawli_entry *entry)
     assert_int_equal(call_store(&remove), 0);
 }
 
+static struct client *creator_of(const struct pawli_entry *entry)
+{
+    size_t i = server.n_creators - 1;
+
+    while (server.creators[i].created != entry->created)
+        i--;
+    return server.creators[i].client;
+}
+
+static bool looks_dead(const struct client *client)
+{
+    bool is_dead = client->cut_ns != 0;
+    bool lies = sim_chance(&world.rng, world.settings.lie_ppm);
+
+    world.n_skipped_alive += lies && !is_dead;
+    world.n_spared_dead += lies && is_dead;
+    return is_dead != lies;
+}
+
+static void deliver_notification(struct pawli_timer *timer)
+{
+    struct notification *n = PAWLI_CONTAINER(timer, struct notification, timer);
+
+    if (n->client->cut_ns == 0)
+        pawli_ordered_entry_granted(&n->client->store, world.name->text, world.name->len, n->entry);
+}
+
+static void notify_creator(const struct pawli_entry *entry)
+{
+    struct notification *n = world_alloc(sizeof *n);
+
+    *n = (struct notification){ .client = creator_of(entry), .entry = entry };
+    world_after(delay_ns(NULL), &n->timer, deliver_notification);
+}
+
+/* Completes a removal. `first` is the index of the first entry that did not hold the lock before
+ * it. Skips the entries from there on that would now hold it, but whose client looks dead. */
+static void hand_off(struct message *message, size_t first)
+{
+    size_t end = first;
+
+    for (observe(); end < pawli_count_holders(world.queue, world.queue_len); observe()) {
+        struct client *client = creator_of(&world.queue[end]);
+
+        if (looks_dead(client)) {
+            client->was_skipped = true;
+            world_delete(&world.queue[end]);
+        } else {
+            end++;
+        }
+    }
+    message->n_admitted = end - first;
+    message->admitted = message->n_admitted > 0 ? &world.queue[first] : NULL;
+    for (size_t i = first; i < end && world.settings.notifies; i++)
+        if (creator_of(&world.queue[i]) != message->client && !is_lost())
+            notify_creator(&world.queue[i]);
+}
+
+static int execute_and_skip(struct message *message)
+{
+    struct pawli_ordered_request *request = &message->copy;
+    size_t n_holders, n_other_holders = 0;
+    int result;
+
+    observe();
+    n_holders = pawli_count_holders(world.queue, world.queue_len);
+    for (size_t i = 0; i < n_holders; i++)
+        n_other_holders += world.queue[i].created != request->entry.created;
+    result = execute_with_leases(request);
+    if (result == 0 && request->op == PAWLI_ORDERED_CREATE && request->ttl_ms > 0) {
+        assert_true(server.n_creators < NODES_MAX);
+        server.creators[server.n_creators++] =
+            (struct creator){ request->entry.created, message->client };
+    }
+    if (result == 0 && request->op == PAWLI_ORDERED_REMOVE)
+        hand_off(message, n_other_holders);
+    return result;
+}
+
+static int execute(struct message *message)
+{
+    if (world.settings.has_sessions)
+        return execute_in_session(message);
+    return world.settings.skips_waiters ? execute_and_skip(message)
+                                        : execute_with_shared_leases(message);
+}
+
 static void expire_session(struct client *client)
 {
     for (size_t i = 0; i < world.queue_len; i++)
@@ -365,6 +469,9 @@ static void deliver_reply(struct pawli_timer *timer)
         request->list_again_ns = world.settings.has_no_watches ? 100 * MS : 0;
         request->ttl_ms = message->client->gets_no_ttl ? 0 : message->copy.ttl_ms;
         world.n_listed_entries += (int64_t)request->n_entries;
+        for (size_t i = 0; i < message->n_admitted; i++)
+            pawli_ordered_entry_granted(&message->client->store, world.name->text, world.name->len,
+                                        &message->admitted[i]);
     }
     if (result == PAWLI_ENTRY_CHANGED)
         message->client->conflict_ns = world.now_ns;
@@ -380,8 +487,7 @@ static void deliver_request(struct pawli_timer *timer)
     if (client->write_error != 0 && message->copy.value != NULL) {
         result = client->write_error;
     } else if (client->cut_ns == 0) {
-        result = world.settings.has_sessions ? execute_in_session(message)
-                                             : execute_with_shared_leases(message);
+        result = execute(message);
         observe();
         message->copy.revision = server.revision;
     }
@@ -578,10 +684,11 @@ void world_start(uint64_t seed, struct settings settings)
     assert_int_equal(pawli_memory_backend.open(&url, &server.env, &store), 0);
     server.store = PAWLI_CONTAINER(store, struct pawli_ordered_store, base);
     server.watchers = NULL;
-    server.n_nodes = server.n_shared_writes = 0;
+    server.n_nodes = server.n_shared_writes = server.n_creators = 0;
     server.busy_until_ns = 0;
 
     transport.entries_expire = transport.watches_queue = !settings.has_sessions;
+    transport.reports_grants = settings.skips_waiters;
     transport.watch = settings.has_no_watches ? NULL : start_watch;
     client_env = (struct pawli_store_env){ .loop = world.loop,
                                            .options = &options,

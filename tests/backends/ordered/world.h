@@ -22,6 +22,11 @@ struct settings {
     bool has_late_writes; /* a write may take effect after it has failed */
     bool has_no_watches;  /* as on PostgreSQL behind a pooler, waiters list the queue again */
     bool shares_leases;   /* as on etcd, a write may get the rest of a lease that began earlier */
+    /* As on PostgreSQL and files, a removal skips the waiters whose client looks dead, and reports
+     * the grants. The server takes a client that is cut off for dead. Needs has_no_watches. */
+    bool skips_waiters;
+    bool notifies;   /* as on PostgreSQL, those reports also reach the other clients */
+    int64_t lie_ppm; /* how often the check for a dead client gives the opposite of the truth */
 };
 
 struct shared_lease {
@@ -34,6 +39,7 @@ struct client {
     struct pawli_ordered_store store;
     int64_t cut_ns; /* when the current partition began, or 0 */
     bool was_cut;
+    bool was_skipped;       /* one of its waiters has lost its place */
     int64_t event_delay_ns; /* added to its watch events */
     int64_t reply_delay_ns; /* added to its replies */
     int write_error;        /* if not 0, the server refuses its writes with this */
@@ -65,6 +71,7 @@ struct world {
     /* A ZooKeeper watch is a request, and so is the start of an etcd watch. */
     int64_t n_requests, n_listed_entries, n_events;
     int64_t n_reused_leases;
+    int64_t n_skipped_alive, n_spared_dead; /* the wrong results of the check for a dead client */
 };
 
 extern struct world world;
