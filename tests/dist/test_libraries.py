@@ -1,5 +1,6 @@
 """Runs the conformance suite on the self-contained libraries that ./dev dist has built."""
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -11,7 +12,7 @@ import pytest
 import conformance_runner
 import runners
 import stores
-from cases import DIES_WITH_PARENT
+from cases import DIES_WITH_PARENT, SOURCE, await_true
 from secure_server import secure_server
 from stores.etcd import Etcd
 from stores.postgresql import PostgreSQL
@@ -30,6 +31,28 @@ int main(int argc, char **argv)
                               CERT_QUERY_FORMAT_FLAG_ALL, 0, 0, 0, 0, 0, 0, &certificate) &&
              CertAddCertificateContextToStore(roots, certificate, CERT_STORE_ADD_ALWAYS, 0) &&
              CertCloseStore(roots, 0));
+}"""
+
+HOLD_OR_COUNT_WAITERS = """#include <pawl_admin.h>
+#include <stdio.h>
+#include <string.h>
+int main(int argc, char **argv)
+{
+    struct pawl_lock_options options = { PAWL_SIZE, .lease_ms = 3600000, .wait_ms = PAWL_FOREVER };
+    struct pawl_client *client;
+    struct pawl_lock_info *info;
+    struct pawl_lock *lock;
+
+    if (pawl_client_open(argv[1], NULL, &client) != 0)
+        return 1;
+    if (strcmp(argv[2], "count") == 0)
+        return pawl_inspect(client, "k", &info) != 0 || printf("%d", (int)info->n_waiters) < 0;
+    if (pawl_lock_acquire(client, "k", &options, &lock) != 0)
+        return 1;
+    puts("held");
+    fflush(stdout);
+    getchar();
+    return pawl_lock_release(lock) != 0;
 }"""
 
 
@@ -102,6 +125,35 @@ def test_store(target, command, store):
         assert_fails(command, store, "ZooKeeper is not available on Windows")
     else:
         assert_pass(command, store, list_cases(command))
+
+
+@on_targets(lambda target: target.system == "windows")
+def test_file_store_skips_a_killed_waiter(target, tmp_path):
+    runners.cache.use_toolchain()
+    dll = shutil.copy(runners.library.DIST / target.name / target.library, tmp_path)
+    (tmp_path / "hold.c").write_text(HOLD_OR_COUNT_WAITERS)
+    runners.cache.run(*target.cc, f"-I{SOURCE}/include", "hold.c", dll, "-ohold.exe", cwd=tmp_path)
+    program = [*runners.wine(), tmp_path / "hold.exe", f"file:///Z:{tmp_path}/locks"]
+
+    def count_waiters():
+        return subprocess.run([*program, "count"], capture_output=True, check=False).stdout
+
+    with contextlib.ExitStack() as stack:
+
+        def join(n_waiters):
+            process = stack.enter_context(
+                subprocess.Popen([*program, "hold"], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            )
+            stack.callback(process.kill)
+            await_true(lambda: count_waiters() == b"%d" % n_waiters, "its entry")
+            return process
+
+        holder, victim, second, _ = map(join, range(4))
+        victim.kill()
+        victim.wait()
+        assert count_waiters() == b"3"
+        holder.communicate(b"\n")
+        assert count_waiters() == b"1" and second.stdout.readline().strip() == b"held"
 
 
 def test_memory_store(command):

@@ -153,7 +153,7 @@ BOUNDS = [
         "the lock can pass to a frozen waiter",
     ),
     (
-        ORDERED,
+        ["etcd", "zookeeper"],
         ["kill-waiter"],
         {OUTAGE["hot"], FEW_GRANTS["hot"], FAILURES, LATE_RECOVERY},
         "the lock passes to the killed waiter, until its lease ends",

@@ -51,6 +51,7 @@ static struct pawl_client *client;
 static struct request *requests;
 static int64_t ready_ms = 5000;
 static int permits; /* if not 0, every lock is a semaphore */
+static int shared;  /* if not 0, every lock is a read lock */
 
 static int64_t now_ns(void)
 {
@@ -155,7 +156,9 @@ static void start_acquire(struct request *w)
     o.wait_ms = w->wait_ms == 0 ? PAWL_NO_WAIT : w->wait_ms;
     o.max_hold_ms = PAWL_UNLIMITED;
     o.flags = w->flags;
-    o.mode = permits > 0 ? PAWL_MODE_SEMAPHORE : PAWL_MODE_EXCLUSIVE;
+    o.mode = shared != 0 ? PAWL_MODE_SHARED : PAWL_MODE_EXCLUSIVE;
+    if (permits > 0)
+        o.mode = PAWL_MODE_SEMAPHORE;
     o.limit = permits;
     w->release_ns = NEVER;
     w->started_ns = now_ns();
@@ -460,6 +463,8 @@ static void read_option(struct pawl_client_options *o, char *arg)
         o->log_level = number(value) != 0 ? PAWL_LOG_INFO : PAWL_LOG_WARN;
     else if (strcmp(arg, "permits") == 0)
         permits = (int)number(value);
+    else if (strcmp(arg, "shared") == 0)
+        shared = (int)number(value);
     else if (strcmp(arg, "prefix") == 0)
         o->prefix = value;
     else

@@ -4,7 +4,7 @@
  * A client runs its requests on its event loop. For all pending requests of one bucket file, it
  * locks, reads and writes that file once. If another process has locked the file, the requests are
  * retried from a timer, so the loop never waits for a file lock. There are no notifications:
- * waiters poll. */
+ * waiters poll, unless their own client has handed them the lock. */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -63,6 +63,9 @@ struct call {
     unsigned bucket;
     int64_t submitted_ns;
     int result;
+    /* After a REMOVE: the lock's entries that were created in this range of revisions, which
+     * excludes its end, have got the lock. */
+    int64_t admitted_from, admitted_until;
 };
 
 static struct file_store *file_of(const struct pawli_store *store)
@@ -123,6 +126,11 @@ static int64_t next_revision(struct pawli_bucket *bucket)
 static void write_item(struct pawli_bucket *bucket, struct pawli_item *item,
                        struct pawli_ordered_request *request)
 {
+    struct pawli_entry written = { .value = request->value };
+
+    pawli_entry_set_mode(&written);
+    item->mode = (int32_t)written.mode;
+    item->limit = written.limit;
     item->value = request->value;
     item->version = next_revision(bucket);
     if (request->lease_ms > 0)
@@ -132,13 +140,37 @@ static void write_item(struct pawli_bucket *bucket, struct pawli_item *item,
     request->ttl_ms = request->lease_ms;
 }
 
-static void create_item(struct pawli_bucket *bucket, struct pawli_ordered_request *request)
+/* Returns the creation revision of the lock's first entry that does not hold it. If all entries
+ * hold it, returns a revision above theirs that no later entry is below. */
+static int64_t first_waiter(const struct pawli_bucket *bucket, const struct pawli_name *name)
+{
+    const struct pawli_item *front = NULL;
+    size_t n_holders = 0;
+
+    for (size_t i = 0; i < bucket->n_items; i++) {
+        const struct pawli_item *item = &bucket->items[i];
+
+        if (strcmp(item->name, name->text) != 0)
+            continue;
+        if (front == NULL)
+            front = item;
+        if (item->mode != front->mode || item->limit != front->limit ||
+            ++n_holders > pawli_capacity((enum pawl_mode)front->mode, front->limit))
+            return item->created;
+    }
+    return bucket->revision + 1;
+}
+
+static void create_item(struct pawli_folder *folder, struct pawli_bucket *bucket,
+                        struct pawli_ordered_request *request)
 {
     struct pawli_item *item = &bucket->items[bucket->n_items++];
 
     *item = (struct pawli_item){ .name = request->name->text, .key = request->id };
     write_item(bucket, item, request);
     item->created = item->version;
+    if (first_waiter(bucket, request->name) <= item->created)
+        item->waiter = pawli_folder_register_waiter(folder);
 }
 
 static void remove_item(struct pawli_bucket *bucket, struct pawli_item *item)
@@ -149,34 +181,71 @@ static void remove_item(struct pawli_bucket *bucket, struct pawli_item *item)
     (void)next_revision(bucket);
 }
 
+static bool is_admitted(const struct call *call, const struct pawli_item *item)
+{
+    return item->created >= call->admitted_from && item->created < call->admitted_until &&
+           strcmp(item->name, call->request->name->text) == 0;
+}
+
+/* Removes an item, and skips the waiters that would get the lock as a result but whose client is
+ * gone. Nobody can have seen those waiters hold the lock, because the file is still locked. A
+ * waiter that is skipped by mistake therefore only has to queue again. */
+static void remove_and_hand_off(const struct pawli_folder *folder, struct pawli_bucket *bucket,
+                                struct pawli_item *removed, struct call *call)
+{
+    const struct pawli_name *name = call->request->name;
+
+    call->admitted_from = first_waiter(bucket, name);
+    remove_item(bucket, removed);
+    call->admitted_until = first_waiter(bucket, name);
+    for (size_t i = 0; i < bucket->n_items;) {
+        struct pawli_item *item = &bucket->items[i];
+
+        if (is_admitted(call, item) && pawli_folder_waiter_is_gone(folder, item->waiter)) {
+            remove_item(bucket, item);
+            call->admitted_until = first_waiter(bucket, name);
+        } else {
+            i++;
+        }
+    }
+}
+
 static bool changes_entry(const struct pawli_ordered_request *request)
 {
     return request->op == PAWLI_ORDERED_UPDATE || request->op == PAWLI_ORDERED_REMOVE;
 }
 
 /* Applies the request's write, if it has one, to the bucket in memory. */
-static int apply_write(struct pawli_bucket *bucket, struct pawli_ordered_request *request)
+static int apply_write(struct pawli_folder *folder, struct pawli_bucket *bucket, struct call *call)
 {
+    struct pawli_ordered_request *request = call->request;
     struct pawli_item *item;
 
     if (request->op == PAWLI_ORDERED_CREATE &&
         find_item(bucket, request->name, request->id) == NULL)
-        create_item(bucket, request);
+        create_item(folder, bucket, request);
     if (!changes_entry(request))
         return 0;
     item = find_item(bucket, request->name, request->entry.key);
     if (item == NULL || item->version != request->entry.version)
         return PAWLI_ENTRY_CHANGED;
-    if (request->op == PAWLI_ORDERED_UPDATE)
-        write_item(bucket, item, request);
-    else
-        remove_item(bucket, item);
+    if (request->op == PAWLI_ORDERED_REMOVE) {
+        remove_and_hand_off(folder, bucket, item, call);
+        return 0;
+    }
+    /* If an owner waits in several clients, the death of one must not cost the others their place.
+     */
+    if (!pawli_folder_is_own_waiter(folder, item->waiter))
+        item->waiter = (struct pawli_waiter_id){ 0 };
+    write_item(bucket, item, request);
     return 0;
 }
 
 static struct pawli_entry entry_of(const struct pawli_bucket *bucket, const struct pawli_item *item)
 {
     struct pawli_entry entry = {
+        .mode = (enum pawl_mode)item->mode,
+        .limit = item->limit,
         .created = item->created,
         .version = item->version,
         .session = item->expires_ns,
@@ -185,7 +254,6 @@ static struct pawli_entry entry_of(const struct pawli_bucket *bucket, const stru
     };
 
     (void)snprintf(entry.key, sizeof entry.key, "%s", item->key);
-    pawli_entry_set_mode(&entry);
     return entry;
 }
 
@@ -228,6 +296,24 @@ static bool list_entries(const struct pawli_bucket *bucket, struct pawli_ordered
     return true;
 }
 
+/* Reports to this client's waiters that a REMOVE has given them the lock. */
+static void report_grants(struct file_store *store, const struct pawli_bucket *bucket,
+                          const struct call *call)
+{
+    const struct pawli_name *name = call->request->name;
+
+    for (size_t i = 0; i < bucket->n_items && bucket->items[i].created < call->admitted_until;
+         i++) {
+        const struct pawli_item *item = &bucket->items[i];
+
+        if (is_admitted(call, item) && pawli_folder_is_own_waiter(&store->folder, item->waiter)) {
+            struct pawli_entry entry = entry_of(bucket, item);
+
+            pawli_ordered_entry_granted(&store->ordered, name->text, name->len, &entry);
+        }
+    }
+}
+
 /* Fills in the entries that the request reads, and calls its callback. The bucket has already been
  * saved, so the result reflects all writes of the same batch. */
 static void complete_request(const struct pawli_bucket *bucket,
@@ -260,7 +346,8 @@ static void run_batch(struct file_store *store, unsigned index, struct pawli_lis
     rc = pawli_bucket_begin(&store->folder, index, n_new, &bucket);
     FOR_EACH (struct call, each, batch, link) {
         each->request->ttl_ms = 0;
-        each->result = rc == 0 ? apply_write(&bucket, each->request) : rc;
+        each->admitted_from = each->admitted_until = 0;
+        each->result = rc == 0 ? apply_write(&store->folder, &bucket, each) : rc;
     }
     rc = pawli_bucket_finish(&store->folder, &bucket, rc);
 
@@ -272,10 +359,12 @@ static void run_batch(struct file_store *store, unsigned index, struct pawli_lis
             pawli_list_append(&store->calls, &call->link);
             continue;
         }
-        if (error < 0)
+        if (error < 0) {
             call->request->done(call->request, error, store->folder.detail);
-        else
+        } else {
+            report_grants(store, &bucket, call);
             complete_request(&bucket, call->request, call->result);
+        }
         free(call);
     }
     pawli_bucket_destroy(&bucket);
@@ -334,6 +423,7 @@ static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_requ
 
 static const struct pawli_ordered_transport transport = {
     .entries_expire = true,
+    .reports_grants = true,
     .submit = submit,
 };
 

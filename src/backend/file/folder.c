@@ -10,6 +10,7 @@
  * range of revisions in advance, and is flushed for each reservation. */
 #include "backend/file/folder.h"
 
+#include <inttypes.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -25,7 +26,7 @@
 #include "util/buf.h"
 #include "util/map.h"
 
-#define FORMAT "pawl/1\n"
+#define FORMAT "pawl/2\n"
 #define STATE "pawl-state"
 #define CLIENTS "pawl-clients"
 #define NEW_BUCKET "pawl-new"
@@ -33,7 +34,7 @@
  * microseconds, so this means one flush in ten minutes. */
 #define RESERVED_REVISIONS INT64_C(600000000)
 #define BODY_MAX (INT64_C(1) << 30)
-/* In a file, a struct pawli_item is stored as its three numbers, which have this size, followed by
+/* In a file, a struct pawli_item is stored as its numbers, which have this size, followed by
  * its three strings with their NULs. */
 #define ITEM_NUMBERS_SIZE offsetof(struct pawli_item, name)
 
@@ -355,11 +356,14 @@ static int reserve_revisions(struct pawli_folder *folder, int64_t revision, int6
 
 void pawli_folder_init(struct pawli_folder *folder, const char *path)
 {
-    *folder = (struct pawli_folder){ .path = path, .clients = PAWLI_NO_FILE };
+    *folder = (struct pawli_folder){ .path = path,
+                                     .clients = PAWLI_NO_FILE,
+                                     .waiter_file = PAWLI_NO_FILE };
 }
 
 void pawli_folder_destroy(struct pawli_folder *folder)
 {
+    pawli_file_close(&folder->waiter_file);
     pawli_file_close(&folder->clients);
 }
 
@@ -385,6 +389,83 @@ int pawli_folder_join(struct pawli_folder *folder)
 int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor)
 {
     return reserve_revisions(folder, floor, floor);
+}
+
+/* ---- Waiting clients ---- */
+
+enum liveness { UNKNOWN, ALIVE, GONE };
+
+static int open_waiter_file(const struct pawli_folder *folder, uint32_t number, bool create,
+                            struct pawli_file *ret_file)
+{
+    char name[sizeof "pawl-waiter-4294967295"];
+
+    (void)snprintf(name, sizeof name, "pawl-waiter-%" PRIu32, number);
+    return pawli_file_open(folder->path, name, create, ret_file);
+}
+
+/* A client is gone if nobody has its file locked, or if another client has reused the file. The
+ * lock is shared, so that two such checks do not see each other. */
+static enum liveness check_liveness(const struct pawli_folder *folder, struct pawli_waiter_id id)
+{
+    struct pawli_file file = PAWLI_NO_FILE;
+    enum liveness liveness = UNKNOWN;
+    uint32_t tag;
+    size_t len = 0;
+    int rc;
+
+    if (id.tag == 0 || open_waiter_file(folder, id.file_number, false, &file) != 0)
+        return UNKNOWN;
+    rc = pawli_file_lock(file, false);
+    if (rc == 0) {
+        liveness = GONE;
+        pawli_file_unlock(file);
+    } else if (rc == PAWL_EBUSY && pawli_file_read(file, 0, &tag, sizeof tag, &len) == 0 &&
+               len == sizeof tag) {
+        liveness = tag == id.tag ? ALIVE : GONE;
+    }
+    pawli_file_close(&file);
+    return liveness;
+}
+
+static int claim_waiter_file(struct pawli_folder *folder, struct pawli_waiter_id id)
+{
+    int rc = open_waiter_file(folder, id.file_number, true, &folder->waiter_file);
+
+    if (rc == 0)
+        rc = pawli_file_lock(folder->waiter_file, true);
+    if (rc == 0)
+        rc = pawli_file_write(folder->waiter_file, 0, &id.tag, sizeof id.tag);
+    if (rc != 0)
+        pawli_file_close(&folder->waiter_file);
+    return rc;
+}
+
+struct pawli_waiter_id pawli_folder_register_waiter(struct pawli_folder *folder)
+{
+    struct pawli_waiter_id id = { 0 };
+    int rc;
+
+    /* If somebody has deleted this client's file, another client may have created it again. This
+     * client would then look dead, and would be skipped at every handoff. */
+    if (check_liveness(folder, folder->waiter_id) == ALIVE)
+        return folder->waiter_id;
+    pawli_file_close(&folder->waiter_file);
+    id.tag = (uint32_t)(pawli_boot_ns() / PAWLI_NS_PER_US % UINT32_MAX) + 1;
+    while ((rc = claim_waiter_file(folder, id)) == PAWL_EBUSY)
+        id.file_number++;
+    folder->waiter_id = rc == 0 ? id : (struct pawli_waiter_id){ 0 };
+    return folder->waiter_id;
+}
+
+bool pawli_folder_is_own_waiter(const struct pawli_folder *folder, struct pawli_waiter_id id)
+{
+    return id.file_number == folder->waiter_id.file_number && id.tag == folder->waiter_id.tag;
+}
+
+bool pawli_folder_waiter_is_gone(const struct pawli_folder *folder, struct pawli_waiter_id id)
+{
+    return !pawli_folder_is_own_waiter(folder, id) && check_liveness(folder, id) == GONE;
 }
 
 /* ---- Buckets ---- */

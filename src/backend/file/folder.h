@@ -6,9 +6,11 @@
  * - pawl-state has the id of the boot in which the buckets were written, and the bounds of the
  *   revisions, which serve as fencing tokens. It is the only file that is flushed to disk.
  * - pawl-clients is empty. Every open client has a shared file lock on it.
+ * - pawl-waiter-0, pawl-waiter-1 and so on show which waiters are alive. From its first wait on, a
+ *   client keeps the first free one locked, so their number follows that of the running clients.
  * - pawl-new is the temporary name of a bucket that is being created.
  *
- * A file that other clients may be using is read and written only under its exclusive file lock,
+ * The buckets and pawl-state are read and written only under their exclusive file lock,
  * which a process keeps for one operation. No function waits for a file lock: it returns PAWL_EBUSY
  * instead. After PAWL_EBUSY or any error, folder->detail has the explanation, and no entry has
  * changed. */
@@ -26,6 +28,12 @@
 #define PAWLI_N_BUCKETS 256
 #define PAWLI_BUCKET_NAME_SIZE (sizeof "pawl-00")
 
+/* Identifies a client that has had to wait. All zero if the client is unknown. */
+struct pawli_waiter_id {
+    uint32_t file_number; /* the N of its file pawl-waiter-N */
+    uint32_t tag;         /* the contents of that file; differs from those of its earlier users */
+};
+
 struct pawli_folder {
     const char *path;
     char detail[PAWLI_DETAIL_LEN];
@@ -37,6 +45,8 @@ struct pawli_folder {
     /* The file pawl-clients, with this client's shared lock. PAWLI_NO_FILE until
      * pawli_folder_join(). */
     struct pawli_file clients;
+    struct pawli_file waiter_file; /* this client's pawl-waiter-N, or PAWLI_NO_FILE */
+    struct pawli_waiter_id waiter_id;
     struct pawli_boot boot;
     int64_t ceiling; /* revisions up to this one are reserved on disk, and need no further flush */
 };
@@ -46,7 +56,11 @@ struct pawli_folder {
 struct pawli_item {
     int64_t created;
     int64_t version;
-    int64_t expires_ns; /* on the machine's boot clock, like pawli_bucket.now_ns */
+    int64_t expires_ns;  /* on the machine's boot clock, like pawli_bucket.now_ns */
+    int32_t mode, limit; /* as in `value`, so that finding the holders needs no parsing */
+    /* The client that waits or has waited with this entry. Unknown if the entry never had to wait,
+     * or if several clients have written it. */
+    struct pawli_waiter_id waiter;
     const char *name;
     const char *key;
     const char *value;
@@ -82,6 +96,16 @@ int pawli_folder_join(struct pawli_folder *folder);
 /* Makes the revisions, and so the fencing tokens, of all buckets that are created later greater
  * than `floor`. */
 int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor);
+
+/* Returns the id by which other clients can check that this one is alive, until
+ * pawli_folder_destroy(). After an error it returns the unknown id, which always counts as alive.
+ */
+struct pawli_waiter_id pawli_folder_register_waiter(struct pawli_folder *folder);
+/* Returns whether `id` is what pawli_folder_register_waiter() has last returned. */
+bool pawli_folder_is_own_waiter(const struct pawli_folder *folder, struct pawli_waiter_id id);
+/* Returns whether the client with this id has exited; false if that is unknown. The result can be
+ * wrong after somebody has deleted the client's file, so it must never end a held lock. */
+bool pawli_folder_waiter_is_gone(const struct pawli_folder *folder, struct pawli_waiter_id id);
 
 /* Locks and reads a bucket file, and allocates room for `n_new` more items. If n_new is 0, a
  * missing file counts as empty and is not created. Call pawli_bucket_finish() and

@@ -220,7 +220,7 @@ static void query_holders(struct query *q)
                                                  .done = on_holders_reply };
     if (q->store->transport->reports_grants) {
         /* PostgreSQL lists only the front of a queue. The cached queue may therefore lack the
-         * current holders, but a new list is cheap. */
+         * current holders, but a new list is cheap. So is a list of a local file. */
         submit(q, PAWLI_ORDERED_LIST);
     } else if (q->query->needs_reply || !finish_from_view(q)) {
         /* Get a reply from the store before using the cached queue. The cheapest request for that

@@ -213,9 +213,10 @@ struct pawli_ordered_transport {
      * succeeds, and removes detached and revoked entries itself when their leases end. */
     bool entries_expire;
     bool watches_queue; /* one watch can report all deletions in a queue */
-    /* True if the store reports which entries get the lock after a removal, as PostgreSQL does,
-     * instead of reporting deletions. The client then never deletes entries from its cached list of
-     * the queue. */
+    /* True if the store reports which entries get the lock after a removal, instead of reporting
+     * deletions. The client then never deletes entries from its cached list of the queue. A store
+     * that skips waiters must set this: the cached list can contain a waiter that was skipped, and
+     * deleting the entries ahead of that waiter would grant it a lock that another owner has. */
     bool reports_grants;
 
     /* Starts a request. Either returns an error, or returns 0 and calls request->done later, within

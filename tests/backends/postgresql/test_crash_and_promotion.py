@@ -256,6 +256,21 @@ def test_promotion_keeps_replicated_locks(pair, actor, connect):
     assert kept.release("a") == "PAWL_OK"
 
 
+def test_release_that_a_promotion_has_lost_skips_no_disconnected_holder(pair, actor):
+    url = f"{pair.url}?recovery_period=1h"
+    first, holder = actor(url), actor(url)
+    first.hold("a", lease=HOUR_MS)
+    holder.acq("a", lease=HOUR_MS)
+    first.await_waiters(1)
+    with lost_in_a_failover(pair):
+        first.release("a")
+        token = holder.got("a").token
+        holder.stop()
+    pawl(pair, "init", "--force", code=0)
+    pawl(pair, "break", "--now", "--yes", "k", code=0)  # removes the released row once more
+    assert pair.sql("SELECT token FROM pawl.entry") == str(token)
+
+
 def test_promotion_grants_a_lost_lock_only_after_the_recovery_period(pair, actor):
     period_s = 4
     lost, successor = (actor(f"{pair.url}?recovery_period={period_s}s") for _ in range(2))

@@ -335,7 +335,7 @@ def test_peek_lists_the_holders_while_the_name_is_busy(one, other):
         assert tokens(one.send("peek", new_entry()._replace(id="")).entries) == tokens(holders)
 
 
-# ---- Waiters that have timed out
+# ---- Waiters that cannot take the lock
 
 
 def test_release_skips_waiters_that_have_timed_out(one):
@@ -365,10 +365,91 @@ def test_release_skips_no_waiter_that_its_owner_has_joined_again(one):
 
 
 def test_release_skips_nobody_during_a_recovery(one):
+    """The old primary's clock was ahead, so the waiter's token seems to be from the new epoch."""
     holder, waiter = one.create(), one.create(wait_ms=0)
+    one.sql("UPDATE pawl.entry SET token = token + 1e10 WHERE token = %s", waiter.token)
     one.simulate_promotion()
     one.send("remove", holder)
+    assert [entry.id for entry in one.queue()] == [waiter.id]
+
+
+@pytest.fixture
+def create_disconnected(one):
+    """A function that creates the row of a client that has no lock on its channel."""
+
+    def create(kind=EXCLUSIVE):
+        entry = one.create(kind)
+        one.sql("UPDATE pawl.entry SET channel = 'gone' WHERE token = %s", entry.token)
+        return entry
+
+    return create
+
+
+@pytest.mark.parametrize(
+    "kinds",
+    [[EXCLUSIVE, SHARED, SHARED], [TWO_PERMITS] * 4 + [THREE_PERMITS, SHARED]],
+    ids=["read-write", "semaphore"],
+)
+def test_removal_skips_only_disconnected_rows_that_would_get_the_lock(
+    one, create_disconnected, kinds
+):
+    rng, queue, disconnected = random.Random(1), [], set()
+    for _ in range(150):
+        while len(queue) < 7:
+            is_disconnected = rng.random() < 0.5
+            queue.append(
+                (create_disconnected if is_disconnected else one.create)(rng.choice(kinds))
+            )
+            if is_disconnected:
+                disconnected.add(queue[-1])
+        before = set(holders_of(queue))
+        reply = one.send("remove", queue.pop(rng.randrange(len(queue))))
+        while skipped := (set(holders_of(queue)) - before) & disconnected:
+            queue = [entry for entry in queue if entry not in skipped]
+        assert tokens(one.queue()) == tokens(queue)
+        assert tokens(reply.entries) == tokens(e for e in holders_of(queue) if e not in before)
+
+
+def test_repeated_release_after_a_promotion_leaves_the_true_holder(one, create_disconnected):
+    """The old primary had run the release, and the holder is just reconnecting."""
+    released, holder = one.create(), create_disconnected()
+    one.simulate_promotion()
+    one.recovery_ms = 0
+    one.send("remove", released)
+    assert tokens(one.queue()) == [holder.token]
+
+
+def test_release_skips_no_waiter_with_one_connected_client(one, other, create_disconnected):
+    holder, waiter = one.create(), create_disconnected()
+    other.channel = "second"
+    other.send("create", waiter)
+    other.send("update", waiter)
+    one.send("remove", holder)
     assert tokens(one.queue()) == [waiter.token]
+
+
+def test_release_skips_no_waiter_of_its_own_client(one):
+    one.channel = "own"
+    holder, waiter = one.create(), one.create()
+    assert tokens(one.send("remove", holder).entries) == [waiter.token]
+
+
+def test_waiter_that_was_skipped_by_mistake_is_notified(one, other, create_disconnected):
+    holder, _ = one.create(), create_disconnected()
+    other.sql("LISTEN gone")
+    one.send("remove", holder)
+    other.sql("NOTIFY gone, 'end'")
+    assert [n.payload for n in other.cursor.connection.notifies] == [b"k".hex(), "end"]
+
+
+def test_connection_keeps_one_advisory_lock_however_often_it_waits(one):
+    one.channel = "own"
+    for _ in range(20):
+        one.create()
+    own_locks = (
+        "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
+    )
+    assert one.sql(own_locks) == 1
 
 
 # ---- Old snapshots

@@ -9,7 +9,7 @@
 --
 -- A lock is a queue of rows in pawl.entry, in the order of their tokens. The rows at the front hold
 -- the lock. A client learns that it holds the lock by listing the queue, or from a notification
--- that the previous holder's release sends. Five rules make this safe:
+-- that the previous holder's release sends. Six rules make this safe:
 --
 -- 1. Every request, except a renewal and pawl.peek(), runs in READ COMMITTED under an advisory lock
 --    on its lock name. It therefore sees all earlier changes of the queue, and a new row always
@@ -23,6 +23,8 @@
 -- 5. Tokens follow the clock, so they keep increasing if the counter is set back. What a client has
 --    cached about a queue is valid only within an epoch, a period in which the server has lost no
 --    commit. A token that would be out of order ends the epoch.
+-- 6. A row that has not expired is deleted against its client's will only by the transaction that
+--    would give it the lock, before anybody can see that grant. Only an operator may do otherwise.
 --
 -- Clients call only the routines whose names end in a version. A later release adds new ones beside
 -- them, so that old and new clients can run together.
@@ -40,6 +42,7 @@ BEGIN
     -- Several clients may run this script at once, so serialize them. The advisory locks on lock
     -- names have the first key 1885435756, which is "pawl" in ASCII. The next number is for
     -- internal locks, with the second key 0 for this script, 1 for epochs and 2 for the counter.
+    -- The number after that marks the connections of waiting clients (see pawl.is_disconnected()).
     SET LOCAL lock_timeout = '10s';
     PERFORM pg_advisory_xact_lock(1885435757, 0);
     -- A repair may have to lock a table. All clients wait behind it while it waits for that lock,
@@ -586,6 +589,7 @@ DECLARE
     last_token  bigint;
     has_expired boolean;
     list        text;
+    unused      boolean;
 BEGIN
     SELECT * INTO front FROM pawl.first_row(r.name, r.min_token);
     IF FOUND THEN
@@ -611,10 +615,12 @@ BEGIN
         -- Start to LISTEN only if the client may have to wait, because every notification in the
         -- database wakes every listener. LISTEN takes effect before the advisory lock is released,
         -- so no release is missed. A list by a row at the front also counts: after a reconnect only
-        -- the client's first waiter lists, and others may be waiting behind it.
+        -- the client's first waiter lists, and others may be waiting behind it. The lock on the
+        -- channel lasts as long as the connection, and shows that the client is alive.
         IF b.channel IS NOT NULL AND (r.op = 'create' OR own.token > front.token
                                       OR (r.op = 'list' AND own.token IS NOT NULL)) THEN
             EXECUTE format('LISTEN %I', b.channel);
+            unused := pg_try_advisory_lock(1885435758, hashtext(b.channel));
         END IF;
         IF r.lists THEN
             list := pawl.format_list(r, b, list_end, own);
@@ -716,53 +722,121 @@ BEGIN
     RETURN 'written 0;' || pawl.format_entry(updated, b, false);
 END $$;
 
--- After a row was deleted, reports the grant to each row that gets the lock as a result. Returns
--- the calling client's rows among them, for the reply.
-CREATE OR REPLACE FUNCTION pawl.admit_waiters(deleted pawl.entry, front pawl.entry, b pawl.batch)
-RETURNS text LANGUAGE plpgsql AS $$
+-- Returns the rows that hold the lock now that the row `deleted` is gone, and did not hold it
+-- before. `front` is the first row that is left.
+CREATE OR REPLACE FUNCTION pawl.new_holders(deleted pawl.entry, front pawl.entry)
+RETURNS pawl.entry[] LANGUAGE plpgsql AS $$
 DECLARE
-    is_same_kind boolean := deleted.mode = front.mode AND deleted.permits = front.permits;
+    is_same_kind boolean;
     last_holder  bigint;
 BEGIN
     IF front.mode = 0 THEN
-        RETURN CASE WHEN deleted.token < front.token THEN pawl.hand_off(front, b) END;
-    ELSIF front.mode = 1 AND is_same_kind THEN
+        RETURN CASE WHEN deleted.token < front.token THEN ARRAY[front] END;
+    END IF;
+    is_same_kind := deleted.mode = front.mode AND deleted.permits = front.permits;
+    IF front.token IS NULL OR front.mode = 1 AND is_same_kind THEN
         RETURN NULL;
     END IF;
-    -- If a semaphore's holder has left, the other holders already know of their grants. Notify only
-    -- the row that moves up to the last permit.
+    -- If a semaphore's holder has left, only the row that moves up to the last permit is new.
     last_holder := pawl.last_holder(front);
-    RETURN (SELECT string_agg(pawl.hand_off(e, b), '') FROM (
-                SELECT e FROM pawl.entry e
-                WHERE name = front.name AND token BETWEEN front.token AND last_holder
-                ORDER BY token OFFSET CASE WHEN is_same_kind THEN front.permits - 1 END) holders
-            WHERE (e).token > deleted.token);
+    RETURN ARRAY(SELECT e FROM (
+                     SELECT e FROM pawl.entry e
+                     WHERE name = front.name AND token BETWEEN front.token AND last_holder
+                     ORDER BY token OFFSET CASE WHEN is_same_kind THEN front.permits - 1 END) holders
+                 WHERE (e).token > deleted.token);
 END $$;
 
--- Deletes the waiters at the front of a queue that have timed out, and returns the new first row.
--- Under heavy contention their own removals are often still on the way, and handing the lock to
--- each of them can take so long that no waiter gets it in time. Once the lock has come too late for
--- one waiter (is_late), waiters with at most 100 ms left are also skipped. The caller must be sure
--- that none of these rows has held the lock.
-CREATE OR REPLACE FUNCTION pawl.skip_timed_out(INOUT front pawl.entry, b pawl.batch, is_late boolean)
+-- Returns whether all clients in a row's list of channels have lost their connections. From its
+-- first wait on, a connection has an advisory lock on its channel. A row without a channel, as from
+-- behind a pooler, counts as connected. The result is wrong for a client that is reconnecting.
+CREATE OR REPLACE FUNCTION pawl.is_disconnected(channels text, own_channel text) RETURNS boolean
 LANGUAGE plpgsql AS $$
 DECLARE
-    successor pawl.entry;
+    listener text;
 BEGIN
-    -- expired_until is '-infinity' during the recovery period, so nothing is skipped then. A row
-    -- that waits on a promoted standby may have held the lock on the old primary (rule 4).
-    WHILE front.timeout_at <= b.expired_until + is_late::integer * interval '100 ms' LOOP
-        SELECT * INTO successor FROM pawl.first_row(front.name, front.token + 1);
-        -- Skip a waiter that still has time left only if the next waiter exists and has not timed
-        -- out.
-        EXIT WHEN front.timeout_at > b.now AND (NOT FOUND OR successor.timeout_at <= b.now);
-        DELETE FROM pawl.entry WHERE ctid = (
-            SELECT ctid FROM pawl.entry WHERE name = front.name AND token = front.token
-            FOR UPDATE SKIP LOCKED);
-        EXIT WHEN NOT FOUND;
-        front := successor;
-        is_late := true;
+    IF channels IS NULL THEN
+        RETURN false;
+    END IF;
+    FOREACH listener IN ARRAY string_to_array(channels, ' ') LOOP
+        -- A session can always get a lock that it already has, so the lock says nothing about the
+        -- calling client. The lock is shared, so that two such checks do not see each other.
+        IF listener = own_channel
+           OR NOT pg_try_advisory_xact_lock_shared(1885435758, hashtext(listener)) THEN
+            RETURN false;
+        END IF;
     END LOOP;
+    RETURN true;
+END $$;
+
+-- Returns whether a waiter gives up before it could use the lock. Under heavy contention the
+-- removals of waiters that have timed out are often still on the way, and handing the lock to each
+-- of them can take so long that no waiter gets it in time. Once the lock has come too late for one
+-- waiter (is_late), 100 ms are not enough either, provided that the next waiter needs the place.
+CREATE OR REPLACE FUNCTION pawl.is_too_late(e pawl.entry, b pawl.batch, is_late boolean)
+RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF is_late AND e.mode <> 1 AND e.timeout_at > b.now
+       AND e.timeout_at <= b.now + interval '100 ms' THEN
+        RETURN EXISTS (SELECT FROM pawl.first_row(e.name, e.token + 1)
+                       WHERE timeout_at IS NULL OR timeout_at > b.now);
+    END IF;
+    RETURN e.timeout_at <= b.now;
+END $$;
+
+-- Deletes a waiter's row if the waiter cannot take the lock, because it is disconnected or has
+-- timed out. Returns whether it did. The row must be one to which this transaction would give the
+-- lock (rule 6). A waiter that is skipped by mistake then only has to queue again.
+CREATE OR REPLACE FUNCTION pawl.skip_waiter(e pawl.entry, b pawl.batch, is_late boolean)
+RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+    is_disconnected boolean;
+BEGIN
+    -- A promotion or a restore can bring back a row that was released. A row of an earlier epoch
+    -- that waits behind it may then be the true holder, which must keep its place (rule 4).
+    IF e.token < b.epoch OR b.recovery_end IS NOT NULL THEN
+        RETURN false;
+    END IF;
+    is_disconnected := pawl.is_disconnected(e.channel, b.channel);
+    IF (is_disconnected OR pawl.is_too_late(e, b, is_late)) IS NOT TRUE THEN
+        RETURN false;
+    END IF;
+    -- A live client can lack the lock on its channel, if its previous connection still had that
+    -- lock. Make it list the queue, or it would wait up to 5 s for a lock that may be free.
+    IF is_disconnected THEN
+        PERFORM pg_notify(listener, encode(e.name, 'hex'))
+        FROM unnest(string_to_array(e.channel, ' ')) listener;
+    END IF;
+    DELETE FROM pawl.entry WHERE ctid = (
+        SELECT ctid FROM pawl.entry WHERE name = e.name AND token = e.token FOR UPDATE SKIP LOCKED);
+    RETURN FOUND;
+END $$;
+
+-- After a row was deleted, reports the grant to each row that gets the lock as a result, or skips
+-- that row, which in turn can give the lock to further rows. Returns the calling client's new
+-- holders, for the reply.
+CREATE OR REPLACE FUNCTION pawl.admit_waiters(deleted pawl.entry, front pawl.entry, b pawl.batch,
+                                              is_late boolean)
+RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    waiters pawl.entry[] := pawl.new_holders(deleted, front);
+    waiter  pawl.entry;
+    further pawl.entry[];
+    grants  text;
+BEGIN
+    WHILE cardinality(waiters) > 0 LOOP
+        further := NULL;
+        FOREACH waiter IN ARRAY waiters LOOP
+            IF pawl.skip_waiter(waiter, b, is_late) THEN
+                is_late := is_late OR (waiter.timeout_at <= b.now) IS TRUE;
+                SELECT * INTO front FROM pawl.first_row(front.name, front.token);
+                further := further || pawl.new_holders(waiter, front);
+            ELSE
+                grants := concat(grants, pawl.hand_off(waiter, b));
+            END IF;
+        END LOOP;
+        waiters := further;
+    END LOOP;
+    RETURN grants;
 END $$;
 
 -- Runs a remove request, for a release or a waiter that gives up. Deletes the row if it is
@@ -786,18 +860,14 @@ BEGIN
         IF has_others THEN
             SELECT * INTO front FROM pawl.first_row(r.name, r.min_token);
         END IF;
-        -- Skipping timed-out waiters is safe only behind an exclusive row, because none of the rows
-        -- there can have held the lock.
-        IF deleted.mode = 0 AND deleted.token < front.token THEN
-            front := pawl.skip_timed_out(front, b, is_late => (r.wait_ms = 0) IS TRUE);
-        END IF;
         IF front.token IS NULL THEN
             RETURN concat('deleted ', r.token + 1);
         END IF;
-        RETURN concat('deleted ', front.token, pawl.admit_waiters(deleted, front, b));
+        RETURN concat('deleted ', front.token,
+                      pawl.admit_waiters(deleted, front, b, is_late => (r.wait_ms = 0) IS TRUE));
     END IF;
 
-    -- pawl.skip_timed_out() may already have deleted the row of a waiter that has timed out. Report
+    -- pawl.skip_waiter() may already have deleted the row of a waiter that has timed out. Report
     -- success, which saves the client a read.
     IF r.wait_ms = 0 AND NOT EXISTS (SELECT FROM pawl.entry WHERE name = r.name AND token = r.token)
     THEN
