@@ -40,6 +40,7 @@ cli_sources = cli_shared_sources + files(
   'cmd/show.c',
   'cmd/verify.c',
   'common/lock_request.c',
+  'common/start_record.c',
   'run/child.c',
   'run/frontend.c',
   'run/run.c',

@@ -11,6 +11,7 @@
 
 #include "common/lock_info.h"
 #include "common/options.h"
+#include "common/start_record.h"
 #include "output/format.h"
 #include "output/message.h"
 #include "sys/clock.h"
@@ -177,6 +178,12 @@ static bool may_retry(const struct lock_request *request)
            boot_ns() / NS_PER_MS < request->started_ms + NOT_READY_MAX_MS;
 }
 
+bool lock_request_may_retry(const struct lock_request *request, int result)
+{
+    return (result == PAWL_EBUSY || pawl_is_lost(result) || is_transient(result)) &&
+           (lock_request_remaining_ms(request) != 0 || may_retry(request));
+}
+
 /* Returns true if the lock's only holder is this request itself, as after a grant whose reply was
  * lost. With --owner that cannot be known, because other processes use the same owner. */
 static bool is_own_grant(const struct lock_request *request, const struct pawl_lock_info *info)
@@ -208,6 +215,9 @@ static void finish_busy(struct lock_request *request, int result, const struct p
     if (result == PAWL_OK && info->kind != PAWL_KIND_PAWL) {
         request->busy_reason = describe_foreign(info);
         request->is_stuck = never_expires(info);
+    } else if (result == PAWL_OK &&
+               holder_verdict(info, info_worst_holder(info)) == VERDICT_MIN_HOLD) {
+        request->busy_reason = min_hold_text(request->args->name, info->holders[0]);
     } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
         request->busy_reason = NULL; /* an ordinary holder needs no explanation */
     } else if (is_failure(result)) {

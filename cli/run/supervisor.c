@@ -18,6 +18,7 @@
 
 #include "common/lock_request.h"
 #include "common/options.h"
+#include "common/start_record.h"
 #include "output/format.h"
 #include "output/message.h"
 #include "run/context.h"
@@ -27,16 +28,16 @@
 
 #define KILL_WARNING_NS (2000 * NS_PER_MS)
 #define LEFTOVER_DRAIN_NS (1000 * NS_PER_MS)
-#define RELEASE_CHECK_NS (100 * NS_PER_MS)
+#define RECORD_RETRY_NS (200 * NS_PER_MS)
 
 enum supervisor_state {
     SUPERVISOR_ACQUIRING,
-    SUPERVISOR_PAUSED, /* pawl was suspended while it waited, and has left the wait queue */
+    SUPERVISOR_PAUSED,    /* pawl was suspended while it waited, and has left the wait queue */
+    SUPERVISOR_RECORDING, /* the lock is held, and the job waits for its start record */
     SUPERVISOR_RUNNING,
     SUPERVISOR_STOPPING,  /* SIGTERM was sent, and SIGKILL follows */
     SUPERVISOR_LINGERING, /* the job has exited, but some descendants have not */
     SUPERVISOR_RELEASING,
-    SUPERVISOR_RETRYING_RELEASE, /* the release has failed, and the library is retrying it */
     SUPERVISOR_DONE
 };
 
@@ -61,10 +62,12 @@ struct supervisor {
     int64_t lease_ns;
     bool renewal_overdue;
     const char *renewal_error; /* why the renewal is overdue, or NULL if that is unknown */
-    int64_t min_hold_end_ns;
-    uint64_t n_earlier_releases; /* what count_releases() returned before the lock's release */
     bool release_confirmed;
-    bool exit_requested; /* pawl has received a signal such as SIGTERM, or was killed */
+
+    struct start_record record; /* used only with --min-hold */
+    int64_t record_due_ns;      /* when the next step of SUPERVISOR_RECORDING runs */
+    bool is_recorded;
+    bool record_delay_reported;
 
     pid_t job;       /* 0 before the job starts and after it is reaped */
     int64_t term_ns; /* when the processes that have outlived the job receive SIGTERM, or 0 */
@@ -103,32 +106,12 @@ static void on_released(void *arg, int result)
         print_notice(_("the job reentered the lock without releasing it; it stays held until "
                        "it is released or its lease expires"));
     }
-    s->state =
-        is_failure(result) && !pawl_is_lost(result) ? SUPERVISOR_RETRYING_RELEASE : SUPERVISOR_DONE;
-}
-
-/* Returns how many releases the store has confirmed, including those that were retried. */
-static uint64_t count_releases(const struct supervisor *s)
-{
-    struct pawl_stats stats = { .size = sizeof stats };
-
-    (void)pawl_client_stats(s->request.client, &stats);
-    return stats.releases;
-}
-
-/* Returns whether pawl must keep running while the library retries a failed release. The store
- * applies --min-hold only when it gets the release. If pawl exited during an outage, the lock would
- * end with its lease, and a host that starts late would repeat the job. */
-static bool must_await_release(const struct supervisor *s)
-{
-    return s->min_hold_end_ns > s->valid_until_ns && boot_ns() < s->valid_until_ns &&
-           !s->exit_requested && count_releases(s) == s->n_earlier_releases;
+    s->state = SUPERVISOR_DONE;
 }
 
 static void release_lock(struct supervisor *s)
 {
     s->state = SUPERVISOR_RELEASING;
-    s->n_earlier_releases = count_releases(s);
     if (s->lock == NULL || pawl_lock_release_async(s->lock, on_released, s) < 0)
         s->state = SUPERVISOR_DONE;
 }
@@ -158,6 +141,12 @@ static int64_t shutdown_time_ns(const struct supervisor *s, int64_t lease_ns)
 static bool needs_lease(const struct supervisor *s)
 {
     return s->state == SUPERVISOR_RUNNING || (s->state == SUPERVISOR_LINGERING && s->kill_ns == 0);
+}
+
+static bool is_waiting(const struct supervisor *s)
+{
+    return s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED ||
+           s->state == SUPERVISOR_RECORDING;
 }
 
 static bool has_processes(const struct supervisor *s)
@@ -314,8 +303,7 @@ static void check_deadlines(struct supervisor *s)
 
     if (!has_processes(s)) {
         publish_deadline(s, 0);
-        set_timer(s->timer,
-                  s->state == SUPERVISOR_RETRYING_RELEASE ? now_ns + RELEASE_CHECK_NS : 0);
+        set_timer(s->timer, s->state == SUPERVISOR_RECORDING ? s->record_due_ns : 0);
         return;
     }
     if (left > 0)
@@ -401,7 +389,6 @@ static void start_job(struct supervisor *s)
         return;
     }
     s->job = job;
-    s->min_hold_end_ns = now_ns + s->run->lock.options.min_hold_ms * NS_PER_MS;
     notify_frontend(s, RUN_STARTED, 0);
     s->state = SUPERVISOR_RUNNING;
     check_deadlines(s);
@@ -423,7 +410,10 @@ static int report_acquire_failure(const struct supervisor *s, int result)
     if (reason != NULL)
         print_notice("%s: %s", name, reason);
     if (s->run->on_busy != NULL && strcmp(s->run->on_busy, "skip") == 0) {
-        print_notice(_("'%s' is held by another owner; skipping the job"), name);
+        if (reason != NULL)
+            print_notice(_("skipping the job"));
+        else
+            print_notice(_("'%s' is held by another owner; skipping the job"), name);
         return EXIT_OK;
     }
     if (reason == NULL)
@@ -438,6 +428,99 @@ static void start_waiting(struct supervisor *s)
         lock_request_start(&s->request);
 }
 
+/* Releases the lock of a job that has not started. A plain release would begin the minimum hold,
+ * and other hosts would then skip a job that nobody has run. Revoking the lock cancels that time.
+ * If the revocation fails, the lock is left to expire. */
+static void release_unused_lock(struct supervisor *s)
+{
+    /* Revoking would also end the holds of the owner's other processes. */
+    bool is_shared = s->record.is_reentry || s->run->lock.owner != NULL;
+
+    if (is_shared || !is_failure(pawl_force_release(s->request.client, s->run->lock.name,
+                                                    pawl_lock_token(s->lock), 0))) {
+        (void)pawl_lock_release(s->lock);
+        pawl_lock_free(s->lock);
+    } else {
+        (void)pawl_lock_detach(s->lock, NULL, 0);
+    }
+    s->lock = NULL;
+}
+
+/* Reports why the start was not recorded, and returns the exit code. */
+static int report_record_failure(struct supervisor *s, int result)
+{
+    const char *name = s->run->lock.display_name;
+
+    if (s->record.earlier_start != NULL) {
+        s->request.busy_reason = s->record.earlier_start;
+        return report_acquire_failure(s, PAWL_EBUSY);
+    }
+    result = print_failure(
+        format_text(_("%s: the job did not start, because its start could not be recorded"), name),
+        result);
+    /* Nobody is known to have started the job, so this must not look like an ordinary skip. */
+    return result == EXIT_BUSY ? EXIT_REFUSED : result;
+}
+
+static void try_to_record(struct supervisor *s)
+{
+    int rc = start_record_write(&s->record);
+    bool is_final = s->record.earlier_start != NULL ? lock_request_remaining_ms(&s->request) == 0
+                                                    : !lock_request_may_retry(&s->request, rc);
+
+    s->is_recorded = rc == PAWL_OK;
+    if (s->is_recorded)
+        return;
+    if (is_final) {
+        s->code = report_record_failure(s, rc);
+        return;
+    }
+    s->record_due_ns = boot_ns() + RECORD_RETRY_NS;
+    if (!s->record_delay_reported)
+        print_notice(_("waiting to record the start of '%s': %s"), s->run->lock.display_name,
+                     s->record.earlier_start != NULL ? s->record.earlier_start : result_text(rc));
+    s->record_delay_reported = true;
+}
+
+/* Takes one step from the grant to the start of a job with a minimum hold time. A step can block
+ * for seconds, so the signals that arrive meanwhile are handled before the next one. */
+static void continue_recording(struct supervisor *s)
+{
+    int status = pawl_lock_check(s->lock);
+
+    s->paused |= tree_is_stopped(s->run->frontend);
+    if (s->code >= 0 || s->paused || (status != PAWL_OK && status != PAWL_EUNCONFIRMED)) {
+        start_record_cancel(&s->record);
+        release_unused_lock(s);
+        if (s->code < 0 && !s->paused && !lock_request_may_retry(&s->request, status))
+            s->code = print_failure(_("the lock was lost before the job started"), status);
+        if (s->code >= 0)
+            s->state = SUPERVISOR_DONE;
+        else
+            start_waiting(s);
+    } else if (status == PAWL_EUNCONFIRMED) {
+        s->record_due_ns = boot_ns() + RECORD_RETRY_NS;
+    } else if (s->is_recorded) {
+        start_job(s);
+    } else {
+        try_to_record(s);
+    }
+}
+
+static void start_recording(struct supervisor *s, struct pawl_lock *lock)
+{
+    s->state = SUPERVISOR_RECORDING;
+    s->lock = lock;
+    s->is_recorded = false;
+    s->record_due_ns = boot_ns();
+    s->record.client = s->request.client;
+    s->record.job_name = s->run->lock.name;
+    s->record.options = s->run->lock.options;
+    s->record.options.owner = s->request.owner;
+    s->record.is_reentry = (s->run->outer_owner != NULL || s->run->lock.owner != NULL) &&
+                           pawl_lock_hold_count(lock) > 1;
+}
+
 static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
     struct supervisor *s = arg;
@@ -445,6 +528,10 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
      * while this process was suspended. In that case, wait for the lock again. */
     bool missed = result == PAWL_EINDETERMINATE && lock_request_remaining_ms(&s->request) != 0;
 
+    if (lock != NULL && s->run->lock.options.min_hold_ms > 0) {
+        start_recording(s, lock);
+        return;
+    }
     if (s->code >= 0) {
         /* abort_wait() has ended the wait, so release a lock that was granted anyway. */
         s->lock = lock;
@@ -560,10 +647,7 @@ static void forward_signal(const struct supervisor *s, int sig, bool sent_to_gro
 
 static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
 {
-    bool requests_exit = (sig == SIGINT || sig == SIGQUIT || sig == SIGTERM) && !is_ignored(s, sig);
-
-    s->exit_requested |= requests_exit;
-    if (s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED) {
+    if (is_waiting(s)) {
         handle_signal_while_waiting(s, sig);
     } else if (s->state == SUPERVISOR_RUNNING) {
         if (s->job > 0)
@@ -574,7 +658,7 @@ static void handle_signal(struct supervisor *s, int sig, bool sent_to_group)
          * logout. */
         if (sig == SIGTSTP && !is_ignored(s, sig))
             notify_frontend(s, RUN_STOPPED, sig);
-        if (requests_exit) {
+        if ((sig == SIGINT || sig == SIGQUIT || sig == SIGTERM) && !is_ignored(s, sig)) {
             s->exit_signal = sig;
             stop_job(s, 128 + sig, strsignal(sig));
         }
@@ -602,8 +686,7 @@ static void read_signals(struct supervisor *s)
 static void on_frontend_exit(struct supervisor *s)
 {
     s->socket = -1;
-    s->exit_requested = true;
-    if (s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED) {
+    if (is_waiting(s)) {
         abort_wait(s, EXIT_LOST);
     } else if (s->state == SUPERVISOR_RUNNING || s->state == SUPERVISOR_LINGERING) {
         stop_job(s, EXIT_LOST, _("pawl itself was killed"));
@@ -663,9 +746,9 @@ static void poll_once(struct supervisor *s)
     lock_request_tick(&s->request);
     if (s->state != SUPERVISOR_DONE)
         (void)pawl_client_dispatch(s->request.client, 0);
+    if (s->state == SUPERVISOR_RECORDING && boot_ns() >= s->record_due_ns)
+        continue_recording(s);
     reap_children(s);
-    if (s->state == SUPERVISOR_RETRYING_RELEASE && !must_await_release(s))
-        s->state = SUPERVISOR_DONE;
 }
 
 static int supervisor_init(struct supervisor *s)

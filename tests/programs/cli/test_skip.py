@@ -6,7 +6,6 @@ import subprocess
 import pytest
 from clitest import BUSY, pawl, started
 
-from cases import HANG_TIMEOUT_S
 from proxy import Proxy
 from stores.redlock import Redlock
 
@@ -28,45 +27,6 @@ def test_job_with_a_min_hold_outlasts_an_outage(redis):
         assert b"retrying" in run.stderr.readline()
         redis("CONFIG", "SET", "min-replicas-to-write", 0)
         assert run.wait(60) == 0
-
-
-@contextlib.contextmanager
-def job_that_ends_in_an_outage(redis, *options):
-    """Yield the process and its proxy, once the release has timed out."""
-    command = ["run", *options, "k", "--", "sh", "-c", "echo started; read line"]
-    with Proxy(redis.socket) as proxy:
-        proxy.url += "?release_timeout=100ms"
-        with started(proxy, *command, stdin=subprocess.PIPE) as run:
-            assert run.stdout.readline() == b"started\n"
-            proxy.partitioned = True
-            run.stdin.write(b"\n")
-            run.stdin.flush()
-            assert any(b"the release was not confirmed" in line for line in run.stderr)
-            yield run, proxy
-
-
-def test_min_hold_is_stored_after_an_outage(redis):
-    with job_that_ends_in_an_outage(redis, "--lease=30m", "--min-hold=2h") as (run, proxy):
-        with pytest.raises(subprocess.TimeoutExpired):
-            run.wait(1)
-        proxy.partitioned = False
-        proxy.cut()
-        assert run.wait(HANG_TIMEOUT_S) == 0
-    assert redis("TTL", "k") > 3600
-
-
-def test_sigterm_ends_the_wait_to_store_a_min_hold(redis):
-    with job_that_ends_in_an_outage(redis, "--lease=30m", "--min-hold=2h") as (run, _):
-        run.terminate()
-        assert run.wait(HANG_TIMEOUT_S) == 0
-
-
-@pytest.mark.parametrize(
-    "lease", ["1h", pytest.param("10s", marks=pytest.mark.slow)], ids=["covers", "expires"]
-)
-def test_release_is_not_awaited_once_it_cannot_extend_the_lease(redis, lease):
-    with job_that_ends_in_an_outage(redis, "--lease", lease, "--min-hold=30m") as (run, _):
-        assert run.wait(HANG_TIMEOUT_S) == 0
 
 
 def test_split_vote_is_no_reason_to_skip(tmp_path):

@@ -1,0 +1,160 @@
+"""pawl run --min-hold starts a job at most once, whatever happens after the start."""
+
+import json
+import os
+import signal
+import subprocess
+import threading
+
+import pytest
+from clitest import BUSY, DENIED, PAWL, REFUSED, USAGE, held, pawl, started
+
+from cases import HANG_TIMEOUT_S, await_true
+from pawl_cli import try_lock
+from proxy import Proxy
+
+RECORD = "k:pawl-started"
+CRON = ["run", "--on-busy", "skip", "--min-hold", "1h"]
+JOB = ["k", "--", "echo", "ran"]
+
+
+def starts(store, *options):
+    return pawl(store, *CRON, *options, *JOB, code=0).out == "ran\n"
+
+
+def test_crash_does_not_repeat_the_job_until_one_command_allows_it(store):
+    if store.url.startswith("zookeeper:"):
+        pytest.skip("ZooKeeper has no minimum hold time")
+    kill_the_holder = ["sh", "-c", "echo ran; kill -KILL $PPID"]
+    assert pawl(store, *CRON, "--lease", "4s", "k", "--", *kill_the_holder).out == "ran\n"
+    await_true(lambda: try_lock(store).code == 0, "the end of the lease")
+    skipped = pawl(store, *CRON, *JOB, code=0)
+    assert skipped.out == "" and "minimum hold ends in 59m" in skipped.err
+    assert "break" in skipped.err
+    for command in "show", "doctor":
+        assert "keeps its job from starting again" in pawl(store, command, "k").out
+    try_lock(store, code=0)  # the host that skipped has not left a minimum hold of its own
+
+    pawl(store, "break", "--yes", "k", code=0)
+    assert [starts(store), starts(store)] == [True, False]
+    assert "set back" not in pawl(store, "doctor", "k").out
+    pawl(store, "break", "--yes", "k", code=0)
+    assert starts(store)
+
+
+def test_job_that_has_ended_is_explained_and_can_be_repeated(redis):
+    pawl(redis, *CRON, "k", "--", "false", code=1)
+    refused = pawl(redis, "run", "--min-hold", "1h", *JOB, code=BUSY)
+    assert f"acquired on {os.uname().nodename}" in refused.err and "break" in refused.err
+    token = json.loads(pawl(redis, "show", "--json", "k").out)["holders"][0]["token"]
+    pawl(redis, "break", "--yes", "--token", str(token), "k", code=0)
+    assert starts(redis)
+
+
+def test_outage_at_the_end_of_the_job_does_not_repeat_it(redis):
+    with Proxy(redis.socket) as proxy:
+        proxy.url += "?release_timeout=1s"
+        job = ["k", "--", "sh", "-c", "echo started; read line"]
+        with started(proxy, *CRON, *job, stdin=subprocess.PIPE) as run:
+            assert run.stdout.readline() == b"started\n"
+            proxy.partitioned = True
+            assert b"the release was not confirmed" in run.communicate(b"\n", HANG_TIMEOUT_S)[1]
+    redis("DEL", "k")  # the end of the lease
+    assert not starts(redis)
+
+
+@pytest.mark.parametrize("options", [["--wait", "1s"], ["--new-owner"], ["--lease", "1h"]])
+def test_every_kind_of_run_obeys_the_record(redis, options):
+    assert starts(redis)
+    redis("DEL", "k")
+    assert pawl(redis, "run", "--min-hold", "1h", *options, *JOB, code=BUSY).out == ""
+
+
+def test_run_that_waits_starts_when_the_record_ends(redis):
+    assert starts(redis)
+    redis("DEL", "k")
+    with started(redis, "run", "--min-hold", "1h", "--wait", "1h", *JOB) as run:
+        assert b"waiting to record the start" in run.stderr.readline()
+        redis("DEL", RECORD)
+        assert run.stdout.read() == b"ran\n"
+
+
+def test_signal_before_the_start_leaves_no_minimum_hold(redis):
+    assert starts(redis)
+    redis("DEL", "k")
+    with started(redis, "run", "--min-hold", "1h", "--wait", "1h", *JOB) as run:
+        assert b"waiting to record the start" in run.stderr.readline()
+        run.terminate()
+        assert run.stdout.read() == b"" and run.wait() == 128 + signal.SIGTERM
+    assert not held(redis)
+
+
+def test_semaphore_keeps_its_rate_limit_after_crashes(redis):
+    outcomes = []
+    for _ in range(3):
+        outcomes.append(starts(redis, "--limit", "2"))
+        redis("DEL", "k")
+    assert outcomes == [True, True, False]
+
+
+@pytest.mark.parametrize("outer", [["run"], CRON], ids=["plain", "recorded"])
+def test_nested_run_starts_and_is_recorded(redis, outer):
+    assert pawl(redis, *outer, "k", "--", PAWL, *CRON, *JOB, code=0).out == "ran\n"
+    redis("DEL", "k")
+    assert pawl(redis, "run", "k", "--", PAWL, *CRON, *JOB, code=0).out == ""
+
+
+def test_job_does_not_start_if_the_record_is_refused(redis):
+    redis("ACL", "SETUSER", "default", "resetkeys", "~k", "~*{k}*", "~k:pawl:*", "~pawl:*")
+    refused = pawl(redis, *CRON, "--quiet", *JOB, code=DENIED)
+    assert refused.out == "" and "its start could not be recorded" in refused.err
+    assert not held(redis)  # another host can still run the job
+
+
+def test_name_without_room_for_the_record_is_refused(redis):
+    name = "k" * 510
+    refused = pawl(redis, *CRON, name, "--", "echo", "ran", code=USAGE)
+    assert refused.out == "" and "could not be recorded" in refused.err and "512" in refused.err
+    assert "start record" not in pawl(redis, "show", name, code=1).err
+
+
+def test_record_that_was_never_completed_is_no_reason_to_skip(redis):
+    """Its writer has crashed before the release, and so before the start of the job."""
+    pawl(redis, "acquire", "--lease", "1h", RECORD, code=0)
+    assert pawl(redis, "run", "--min-hold", "1h", "--wait", "1s", *JOB, code=REFUSED).out == ""
+    with started(redis, *CRON, *JOB) as run:
+        assert b"waiting to record the start" in run.stderr.readline()
+        redis("DEL", RECORD)
+        assert run.stdout.read() == b"ran\n"
+
+
+class CutAtTheRecordsRelease(Proxy):
+    """Starts a partition at the release of the record, before or after the server has run it."""
+
+    def __init__(self, redis, is_delivered):
+        self.is_delivered = is_delivered
+        self.was_cut = threading.Event()
+        super().__init__(redis.socket)
+        self.url += "?release_timeout=300ms"
+
+    def change(self, number, to_server, data):
+        is_release = RECORD.encode() in data and b"\0%d\0" % 3600000 in data
+        if is_release and not self.was_cut.is_set():
+            self.partitioned = True
+            if self.is_delivered:
+                self.pairs[number][1].sendall(data)
+            self.was_cut.set()
+        return data
+
+
+@pytest.mark.parametrize("is_delivered", [False, True], ids=["request-lost", "reply-lost"])
+def test_job_starts_only_after_its_record_is_confirmed(redis, is_delivered):
+    job = ["k", "--", "sh", "-c", "echo ran >&2; read line"]
+    with CutAtTheRecordsRelease(redis, is_delivered) as proxy:
+        with started(proxy, *CRON, *job, stdin=subprocess.PIPE) as run:
+            assert b"waiting to record the start" in run.stderr.readline()
+            assert proxy.was_cut.is_set()
+            proxy.partitioned = False
+            proxy.cut()
+            assert b"ran\n" in iter(run.stderr.readline, b"")
+            assert redis("TTL", RECORD) > 3000
