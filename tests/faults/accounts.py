@@ -30,7 +30,7 @@ from cases import DIES_WITH_PARENT, await_true, skip_unless_permitted  # noqa: E
 from compare import RECIPE, STORES, Link, some_of  # noqa: E402
 from network import FIRST_GROUP, PROBE, UNSHARE, Network, nft  # noqa: E402
 from pawl_cli import PAWL, environment, pawl  # noqa: E402
-from stores.base import Member, free_port, is_listening  # noqa: E402
+from stores.base import Member, free_port, is_listening, process_tree  # noqa: E402
 
 N_HOSTS = 3
 # One nightly job and one cron job are due in each of these seconds. So each event begins before
@@ -40,6 +40,7 @@ FREQUENT_DUE_SECONDS = range(0, 11, 2)  # as in dotnet_host/Shop.cs
 FIRST_DUE_TIME = datetime(2030, 1, 1, 2, tzinfo=timezone.utc).timestamp()
 EVENT_STARTS_S = (2, 7)  # of the first and the second event of a pair
 EVENT_S = 7  # longer than the default wait timeout
+LONG_OUTAGE_S = 40  # longer than the default lease
 # An event begins up to this long after a due time, between the requests that start the job.
 EVENT_JITTER_S = 0.02
 SLOW_REPLY_S = 1
@@ -47,7 +48,12 @@ LOST_REPLY_SHARE = 0.1
 SETTLE_S = 100  # enough for a failover, a recovery period and a lease
 
 SINGLE_EVENTS = ["outage", "restart", "slow", "lost-reply", "sigterm", "sigkill"]
-EVENTS = [*SINGLE_EVENTS, *map("+".join, itertools.combinations(SINGLE_EVENTS, 2))]
+EVENTS = [
+    *SINGLE_EVENTS,
+    "long-outage",
+    "power-loss",
+    *map("+".join, itertools.combinations(SINGLE_EVENTS, 2)),
+]
 
 
 class FaultyLink(Link):
@@ -85,14 +91,32 @@ class Trial(contextlib.ExitStack):
         for link in self.links:
             vars(link).update(settings)
 
-    def set_links_for_event(self, **settings):
+    def set_links_for_event(self, duration_s=EVENT_S, **settings):
         self.set_links(**settings)
-        self.timeline.enter(EVENT_S, 0, self.set_links, kwargs=dict.fromkeys(settings, 0))
+        self.timeline.enter(duration_s, 0, self.set_links, kwargs=dict.fromkeys(settings, 0))
 
-    def outage(self):
-        self.set_links_for_event(is_down=True)
+    def outage(self, duration_s=EVENT_S):
+        self.set_links_for_event(duration_s, is_down=True)
         for link in self.links:
             link.cut()
+
+    def long_outage(self):
+        self.await_running_job()
+        self.outage(LONG_OUTAGE_S)
+
+    def power_loss(self):
+        """Ends every process of the running cron commands, so that none releases its lock."""
+        self.await_running_job()
+        commands = [each for group in self.commands.values() for each in group]
+        pids = [pid for each in commands if each.poll() is None for pid in process_tree(each.pid)]
+        for number, order in (signal.SIGSTOP, pids), (signal.SIGKILL, reversed(pids)):
+            for pid in order:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, number)
+
+    def await_running_job(self):
+        latest = list(self.commands)[-1]
+        await_true(lambda: self.read_accounts().pids("started", latest), "the job", SETTLE_S)
 
     def restart(self):
         """Kills the primary or leader, or a minority of Redlock's five nodes."""
@@ -185,29 +209,42 @@ class Trial(contextlib.ExitStack):
         finally:
             connection.close()
 
-    def start_work(self, second):
-        """Send one order to all hosts, and run the line of the cron guide on each."""
-        occurrence = f"cron@{second}"
+    def start_command(self, occurrence, number):
+        """Run the line of the cron guide on one host."""
         line = [PAWL, "run", "--on-busy", "skip"]
         if self.has_min_hold:
             line += ["--min-hold", "5m"]
         else:
             self.may_repeat.add(occurrence)
         line += [occurrence, "--", "sh", "-c", ': >"ledger/started $PAWL_KEY $$"; sleep 0.2']
+        with (self.folder / f"cron{number}.log").open("a") as log:
+            return subprocess.Popen(
+                DIES_WITH_PARENT + line,
+                env=environment(self.store),
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self.folder,
+                group=FIRST_GROUP,
+            )
+
+    def start_work(self, second):
+        """Send one order to all hosts, and start one cron job on each."""
+        occurrence = f"cron@{second}"
         self.commands[occurrence] = []
         for number in range(N_HOSTS):
             self.requests.append(self.clients.submit(self.post_order, second, number))
-            with (self.folder / f"cron{number}.log").open("a") as log:
-                command = subprocess.Popen(
-                    DIES_WITH_PARENT + line,
-                    env=environment(self.store),
-                    stdin=subprocess.DEVNULL,
-                    stdout=log,
-                    stderr=log,
-                    cwd=self.folder,
-                    group=FIRST_GROUP,
-                )
-            self.commands[occurrence].append(command)
+            self.commands[occurrence].append(self.start_command(occurrence, number))
+
+    def has_lease(self, name):
+        shown = pawl(self.store, "show", "--json", name)
+        return shown.code == 0 and any(each["count"] for each in json.loads(shown.out)["holders"])
+
+    def start_late_host(self):
+        """Start each cron job once more, after any lease that its host left behind has ended."""
+        for occurrence, commands in self.commands.items():
+            await_true(lambda name=occurrence: not self.has_lease(name), "an expiry", SETTLE_S)
+            commands.append(self.start_command(occurrence, N_HOSTS))
 
     # ---- Accounts ----
 
@@ -283,6 +320,11 @@ class Trial(contextlib.ExitStack):
             delay_s = lead_s + start_s + random.uniform(0, EVENT_JITTER_S)
             self.timeline.enter(delay_s, 0, getattr(self, event))
         self.timeline.run()
+        accounts, problems = self.settle()
+        # A restart can lose start records, which the guarantees exclude.
+        if problems or not self.has_min_hold or "restart" in events:
+            return accounts, problems
+        self.start_late_host()
         return self.settle()
 
 

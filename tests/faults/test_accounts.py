@@ -14,6 +14,8 @@ SELECTION = [
     ("redlock", "restart+slow"),
     ("postgresql", "outage+lost-reply"),
     ("cluster", "slow+sigterm"),
+    ("redis", "power-loss"),
+    ("postgresql", "long-outage"),
 ]
 
 ORDER, LEADER = Entry("order", "1-0", 10), Entry("elected", "leader", 10)
