@@ -36,9 +36,9 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 
 *--min-hold TIME*
 	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
-	Without --wait, this option implies --on-busy fail. The release stores this time, so if
-	the release fails, pawl retries it until the lease ends. An enclosing *timeout*(1) or *pawl run*
-	counts that wait as part of its job. SIGINT, SIGQUIT and SIGTERM end the wait within seconds.
+	Without --wait, this option implies --on-busy fail. COMMAND starts only after the store has
+	confirmed its start record, so a crash or an outage does not let it start twice. See CRON AND
+	SYSTEMD.
 
 *-s, --shared*
 	Acquire a shared (read) lock.
@@ -117,6 +117,12 @@ Inside a run with --shared or --limit, a nested run needs the same option.
 A lock prevents overlap, not repetition. If several hosts schedule a short job, use --on-busy
 skip with a --min-hold above their clock skew and below the interval.
 Use --quiet to avoid mail about skipped jobs.
+
+With --min-hold, pawl writes a start record before it starts COMMAND: the lock NAME:pawl-started,
+which stays taken for the minimum hold time. NAME must leave 13 bytes of room for that suffix. While
+the record exists, the lock counts as busy for every run with --min-hold. If the record cannot be
+written, COMMAND does not start, and pawl fails even with --on-busy skip. A nested run uses the
+record of its enclosing run, if there is one. To repeat a job, first run pawl break NAME.
 
 A service needs --max-hold none, KillMode=mixed and SuccessExitStatus=143. With Type=notify, add
 NotifyAccess=all and TimeoutStartSec=infinity. A standby that uses WatchdogSec needs Type=notify.

@@ -12,7 +12,8 @@ pawl show [OPTION...] NAME
 
 Show a lock's holder, fencing token, lease, renewal status and wait queue.
 More callers can be waiting inside the processes that are in that queue.
-The exit code is 1 if the lock is free.
+If the lock is free but has a start record from pawl run --min-hold, that record is shown.
+Otherwise, the exit code is 1 if the lock is free.
 
 # EXAMPLES
 
