@@ -430,14 +430,14 @@ static void start_waiting(struct supervisor *s)
 
 /* Releases the lock of a job that has not started. A plain release would begin the minimum hold,
  * and other hosts would then skip a job that nobody has run. Revoking the lock cancels that time.
- * If the revocation fails, the lock is left to expire. */
+ * If it cannot be revoked, the lock is left to expire. */
 static void release_unused_lock(struct supervisor *s)
 {
     /* Revoking would also end the holds of the owner's other processes. */
-    bool is_shared = s->record.is_reentry || s->run->lock.owner != NULL;
+    bool may_revoke = !s->record.is_reentry && s->run->lock.owner == NULL;
 
-    if (is_shared || !is_failure(pawl_force_release(s->request.client, s->run->lock.name,
-                                                    pawl_lock_token(s->lock), 0))) {
+    if (may_revoke && !is_failure(pawl_force_release(s->request.client, s->run->lock.name,
+                                                     pawl_lock_token(s->lock), 0))) {
         (void)pawl_lock_release(s->lock);
         pawl_lock_free(s->lock);
     } else {
@@ -468,13 +468,17 @@ static void try_to_record(struct supervisor *s)
     bool is_final = s->record.earlier_start != NULL ? lock_request_remaining_ms(&s->request) == 0
                                                     : !lock_request_may_retry(&s->request, rc);
 
-    s->is_recorded = rc == PAWL_OK;
-    if (s->is_recorded)
-        return;
-    if (is_final) {
+    if (rc != PAWL_OK && is_final) {
         s->code = report_record_failure(s, rc);
         return;
     }
+    /* A lease that is never renewed must not be used up before the job starts. If this fails, the
+     * job is stopped before the shorter lease ends. */
+    if (s->run->no_renew)
+        (void)pawl_lock_extend(s->lock, pawl_lock_lease_ms(s->lock));
+    s->is_recorded = rc == PAWL_OK;
+    if (s->is_recorded)
+        return;
     s->record_due_ns = boot_ns() + RECORD_RETRY_NS;
     if (!s->record_delay_reported)
         print_notice(_("waiting to record the start of '%s': %s"), s->run->lock.display_name,

@@ -119,7 +119,7 @@ skip with a --min-hold above their clock skew and below the interval.
 Use --quiet to avoid mail about skipped jobs.
 
 With --min-hold, pawl writes a start record before it starts COMMAND: the lock NAME:pawl-started,
-which stays taken for the minimum hold time. NAME must leave 13 bytes of room for that suffix. While
+which stays taken for the minimum hold time from then on. NAME must leave 13 bytes of room for that suffix. While
 the record exists, the lock counts as busy for every run with --min-hold. If the record cannot be
 written, COMMAND does not start, and pawl fails even with --on-busy skip. A nested run uses the
 record of its enclosing run, if there is one. To repeat a job, first run pawl break NAME.

@@ -89,6 +89,26 @@ def test_signal_before_the_start_leaves_no_minimum_hold(redis):
     assert not held(redis)
 
 
+def test_run_of_a_given_owner_that_skips_leaves_no_minimum_hold(redis):
+    assert starts(redis)
+    redis("DEL", "k")
+    assert not starts(redis, "--owner", "0" * 32)
+    assert redis("TTL", "k") <= 30
+
+
+def test_wait_for_the_record_does_not_use_up_a_fixed_lease(redis):
+    assert starts(redis)
+    redis("DEL", "k")
+    options = ["--min-hold", "1h", "--wait", "1h", "--no-renew", "--lease", "10m"]
+    job = ["k", "--", "sh", "-c", "echo ran; read line"]
+    with started(redis, "run", *options, *job, stdin=subprocess.PIPE) as run:
+        assert b"waiting to record the start" in run.stderr.readline()
+        redis("PEXPIRE", "k", 300000)
+        redis("DEL", RECORD)
+        assert run.stdout.readline() == b"ran\n"
+        assert redis("TTL", "k") > 300
+
+
 def test_semaphore_keeps_its_rate_limit_after_crashes(redis):
     outcomes = []
     for _ in range(3):
