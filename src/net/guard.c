@@ -120,12 +120,30 @@ static void on_openssl_cleanup(void)
     decrement(&openssl, &openssl.n_closing);
 }
 
+#if OPENSSL_VERSION_MAJOR >= 4
+static atomic_bool has_used_openssl;
+
+/* OpenSSL 4 has no cleanup handlers. If the application has called OPENSSL_cleanup(), OpenSSL frees
+ * its state in a destructor. This destructor runs before that one, because libpawl depends on
+ * OpenSSL. A handler of atexit() would run too early: the application's own handlers and static
+ * destructors may still release locks. */
+__attribute__((destructor)) static void before_openssl_destructor(void)
+{
+    if (atomic_load(&has_used_openssl))
+        on_openssl_cleanup();
+}
+#endif
+
 static void init_openssl(void)
 {
     pawli_guard_init();
     /* Disables cleanup at exit, unless the application has already initialized OpenSSL. */
     (void)OPENSSL_init_ssl(OPENSSL_INIT_NO_ATEXIT | pawli_openssl_config_options(), NULL);
+#if OPENSSL_VERSION_MAJOR >= 4
+    atomic_store(&has_used_openssl, true);
+#else
     (void)OPENSSL_atexit(on_openssl_cleanup);
+#endif
 }
 
 void pawli_openssl_init(void)

@@ -5,6 +5,8 @@
 #include <poll.h>
 #include <pthread.h>
 #include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -79,6 +81,49 @@ static void fork_waits_for_threads_inside_openssl(void **state)
     pthread_join(thread, NULL);
 }
 
+static void *use_openssl_and_report(void *pipe_end)
+{
+    if (!pawli_openssl_enter())
+        _exit(1);
+    atomic_store(&entered, true);
+    (void)poll(NULL, 0, 100);
+    if (write(*(int *)pipe_end, "x", 1) != 1)
+        _exit(1);
+    pawli_openssl_leave();
+    return NULL;
+}
+
+/* OpenSSL 3 frees its state in OPENSSL_cleanup(), and OpenSSL 4 during the following exit(). */
+static void cleanup_and_exit_wait_for_threads_inside_openssl(void **state)
+{
+    int ends[2], status;
+    pthread_t thread;
+    char byte;
+    pid_t pid;
+
+    (void)state;
+    assert_int_equal(pipe(ends), 0);
+    assert_int_equal(fflush(NULL), 0);
+    pid = fork();
+    if (pid == 0) {
+        atomic_store(&entered, false);
+        if (pthread_create(&thread, NULL, use_openssl_and_report, &ends[1]) != 0)
+            _exit(1);
+        pthread_detach(thread);
+        while (!atomic_load(&entered))
+            ;
+        OPENSSL_cleanup();
+        exit(0);
+    }
+    close(ends[1]);
+    assert_int_equal(read(ends[0], &byte, 1), 1);
+    assert_int_equal(waitpid(pid, &status, 0), pid);
+    assert_int_equal(status, 0);
+    close(ends[0]);
+}
+
+/* In OpenSSL 4, OPENSSL_cleanup() takes effect only at exit. */
+#if OPENSSL_VERSION_MAJOR < 4
 /* Cleanup proceeds after a timeout if a thread never leaves OpenSSL. */
 static void enter_fails_after_cleanup_timed_out(void **state)
 {
@@ -120,6 +165,7 @@ static void tls_calls_fail_after_openssl_cleanup(void **state)
     assert_non_null(strstr(late.reason, "OpenSSL has been shut down"));
     close(pair[1]);
 }
+#endif
 
 int main(void)
 {
@@ -127,8 +173,11 @@ int main(void)
         cmocka_unit_test(a_missing_file_leaves_no_error_behind),
         cmocka_unit_test(a_failed_handshake_leaves_no_error_behind),
         cmocka_unit_test(fork_waits_for_threads_inside_openssl),
+        cmocka_unit_test(cleanup_and_exit_wait_for_threads_inside_openssl),
+#if OPENSSL_VERSION_MAJOR < 4
         cmocka_unit_test(enter_fails_after_cleanup_timed_out),
         cmocka_unit_test(tls_calls_fail_after_openssl_cleanup),
+#endif
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);
