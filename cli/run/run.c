@@ -133,6 +133,10 @@ int command_run(int argc, char **argv)
         run.lock.options.wait_ms = 0;
     lock_args_finish(&run.lock);
     options_finish();
+    if (!proc_matches_namespace())
+        print_error(_("/proc does not show this process, so pawl cannot stop the children of a job "
+                      "that loses its lock; mount /proc, or remove it from InaccessiblePaths= in "
+                      "the systemd unit"));
     inherited_fds_init();
     run.signal_fd = signals_init();
     if (run.signal_fd < 0)

@@ -60,9 +60,7 @@ unsigned long long process_ticks(void)
     return (unsigned long long)(boot_ns() / (1000000000 / sysconf(_SC_CLK_TCK)));
 }
 
-/* Returns true if /proc shows our own PID namespace. If it shows another one, signaling the PIDs
- * found there would hit unrelated processes. */
-static bool proc_matches_namespace(void)
+bool proc_matches_namespace(void)
 {
     char self[32];
     ssize_t n = readlink("/proc/self", self, sizeof self - 1);

@@ -19,6 +19,10 @@ int process_read(pid_t pid, struct process *ret_process);
  * process. */
 unsigned long long process_ticks(void);
 
+/* Returns true if /proc is readable and shows our own PID namespace. If it shows another one,
+ * signaling the PIDs found there would hit unrelated processes. */
+bool proc_matches_namespace(void);
+
 /* Sends @sig to every descendant of @root, which must be the caller or its unreaped child. Skips
  * subtrees that started before @since (see process_ticks()). Returns the number of live
  * descendants, or -1 with errno if /proc cannot be read. */

@@ -23,6 +23,8 @@ struct pawli_boot {
     int64_t clock_offset_ns;
 };
 
+#define PAWLI_BOOT_ID_FILE "/proc/sys/kernel/random/boot_id"
+/* Returns 0 or PAWL_ESYSTEM. On Linux, returns PAWL_ENOPERM if PAWLI_BOOT_ID_FILE is hidden. */
 int pawli_boot_identify(struct pawli_boot *ret_boot);
 
 /* ---- Folders ---- */

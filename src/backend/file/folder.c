@@ -76,6 +76,11 @@ static int explain_result(struct pawli_folder *folder, const char *action, const
                        "another process keeps %.140s/%s locked; it may be stopped, as at a "
                        "breakpoint: resume or end it",
                        folder->path, name);
+    else if (rc == PAWL_EREADONLY)
+        (void)snprintf(folder->detail, sizeof folder->detail,
+                       "cannot %s %.100s/%s: Read-only file system; mount the folder writable, or "
+                       "add it to ReadWritePaths= in the systemd unit",
+                       action, folder->path, name);
     else if (rc < 0)
         (void)snprintf(folder->detail, sizeof folder->detail, "cannot %s %.140s/%s: %.80s", action,
                        folder->path, name, pawli_error_text(pawli_last_error(), reason));
@@ -268,6 +273,19 @@ static int check_file_system(struct pawli_folder *folder, const char *path)
     return MIN(rc, 0);
 }
 
+/* Reads the boot id. Without it, a reboot would go unnoticed, and fencing tokens could then
+ * repeat. */
+static int identify_boot(struct pawli_folder *folder)
+{
+    int rc = explain_result(folder, "read the boot id for", "", pawli_boot_identify(&folder->boot));
+
+    if (rc == PAWL_ENOPERM)
+        (void)snprintf(folder->detail, sizeof folder->detail,
+                       "cannot read " PAWLI_BOOT_ID_FILE ", which the file store needs to detect a "
+                       "reboot; mount all of /proc, or set ProcSubset=all in the systemd unit");
+    return rc;
+}
+
 /* Checks that the folder is writable and on a local disk, without creating anything. If the folder
  * is missing, checks its nearest existing parent. */
 static int check_unused_folder(struct pawli_folder *folder)
@@ -296,7 +314,7 @@ static int prepare_folder(struct pawli_folder *folder)
     if (rc == 0)
         rc = check_file_system(folder, folder->path);
     if (rc == 0)
-        rc = explain_result(folder, "read the boot id for", "", pawli_boot_identify(&folder->boot));
+        rc = identify_boot(folder);
     return rc;
 }
 
@@ -371,8 +389,10 @@ int pawli_folder_check(struct pawli_folder *folder)
 {
     int rc = find_file(folder, STATE);
 
-    if (rc == PAWLI_FILE_MISSING)
-        return check_unused_folder(folder);
+    if (rc == PAWLI_FILE_MISSING) {
+        rc = check_unused_folder(folder);
+        return rc < 0 ? rc : identify_boot(folder);
+    }
     return rc < 0 ? rc : reserve_revisions(folder, 0, 0);
 }
 

@@ -33,11 +33,11 @@ static int64_t time_namespace_offset_ns(void)
 
 int pawli_boot_identify(struct pawli_boot *ret_boot)
 {
+    int rc;
+
     *ret_boot = (struct pawli_boot){ .clock_offset_ns = time_namespace_offset_ns() };
-    if (pawli_read_first_line("/proc/sys/kernel/random/boot_id", ret_boot->id,
-                              sizeof ret_boot->id) < 0)
-        return PAWL_ESYSTEM;
-    return 0;
+    rc = pawli_read_first_line(PAWLI_BOOT_ID_FILE, ret_boot->id, sizeof ret_boot->id);
+    return rc == 0 || rc == PAWL_ESYSTEM ? rc : PAWL_ENOPERM;
 }
 
 /* Returns true if @path is on the root file system of a Docker or Podman container. Checking for

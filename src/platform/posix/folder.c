@@ -11,6 +11,11 @@
 #include <sys/file.h>
 #include <sys/stat.h>
 #include <unistd.h>
+#ifdef PAWLI_LINUX
+#include <endian.h>
+#include <sys/prctl.h>
+#include <sys/xattr.h>
+#endif
 
 #include <pawl.h>
 
@@ -77,19 +82,70 @@ int pawli_folder_check_writable(const char *path)
     return errno == ENOENT ? PAWLI_FILE_MISSING : result_of_errno();
 }
 
+#ifdef PAWLI_LINUX
+/* Lets the owner of @folder, and its group if that may write, use the file. The file's owner needs
+ * no privilege for that. An ACL that the file has inherited from the folder is kept. */
+static void share_by_acl(int fd, const struct stat *folder)
+{
+    static const char attribute[] = "system.posix_acl_access";
+    /* The kernel's format, from linux/posix_acl.h and linux/posix_acl_xattr.h. */
+    enum { VERSION = 2, READ_WRITE = 6 };
+    enum { OWNER = 1, USER = 2, OWNING_GROUP = 4, GROUP = 8, MASK = 16, OTHERS = 32 };
+    const struct {
+        uint32_t version;
+        struct {
+            uint16_t tag, permissions;
+            uint32_t id;
+        } entries[6];
+    } acl = {
+        htole32(VERSION),
+        {
+            { htole16(OWNER), htole16(READ_WRITE), 0 },
+            { htole16(USER), htole16(READ_WRITE), htole32(folder->st_uid) },
+            { htole16(OWNING_GROUP), 0, 0 },
+            { htole16(GROUP), htole16(folder->st_mode & S_IWGRP ? READ_WRITE : 0),
+              htole32(folder->st_gid) },
+            { htole16(MASK), htole16(READ_WRITE), 0 },
+            { htole16(OTHERS), 0, 0 },
+        },
+    };
+
+    if (fgetxattr(fd, attribute, NULL, 0) <= 0)
+        (void)fsetxattr(fd, attribute, &acl, sizeof acl, 0);
+}
+#endif
+
+/* Gives a file the group of @folder, and as root also its owner. A seccomp filter, such as that of
+ * a hardened systemd unit, can kill a process that calls fchown(). A process cannot find out what
+ * its filter allows, so under any filter it uses an ACL instead. */
+static void change_owner(int fd, const struct stat *folder)
+{
+    uid_t owner = geteuid() == 0 ? folder->st_uid : (uid_t)-1;
+
+#ifdef PAWLI_LINUX
+    if (prctl(PR_GET_SECCOMP) > 0 || fchown(fd, owner, folder->st_gid) != 0)
+        share_by_acl(fd, folder);
+#else
+    (void)!fchown(fd, owner, folder->st_gid);
+#endif
+}
+
 /* Makes a new file readable and writable for all users who may write to its folder. Otherwise the
  * umask, or root as the file's owner, would keep them from using the locks. Failures are ignored,
  * because some file systems have no owners or modes. */
 static void share_like_folder(int fd, const char *folder)
 {
-    struct stat st;
+    struct stat st, file;
     mode_t writers;
 
-    if (stat(folder, &st) != 0)
+    if (stat(folder, &st) != 0 || fstat(fd, &file) != 0)
         return;
     writers = st.st_mode & (S_IWGRP | S_IWOTH);
-    (void)!fchown(fd, geteuid() == 0 ? st.st_uid : (uid_t)-1, st.st_gid);
     (void)fchmod(fd, (mode_t)(S_IRUSR | S_IWUSR | writers | writers << 1));
+    if ((writers & S_IWOTH) != 0)
+        return;
+    if ((geteuid() == 0 && file.st_uid != st.st_uid) || (writers != 0 && file.st_gid != st.st_gid))
+        change_owner(fd, &st);
 }
 
 int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file)
