@@ -281,14 +281,25 @@ static bool check_schema(const struct session *s, struct pawli_report *report)
 static bool check_state(struct session *s, struct pawli_report *report)
 {
     const char *params[] = { PAWLI_DECIMAL(s->recovery_period_ms) };
+    int rc = run_statement(
+        s, "SELECT *, pg_catalog.pg_is_in_recovery() AS is_standby FROM pawl.status_v1($1)", 1,
+        params);
 
-    if (run_statement(s, "SELECT * FROM pawl.status_v1($1)", 1, params) < 0) {
-        pawli_report_add(report, PAWL_SEVERITY_FAIL, "state",
+    if (rc < 0) {
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, rc == PAWL_ENOPERM ? "permission" : "state",
                          N_("run `pawl init` of the latest release as the owner of the schema"),
                          N_("cannot read pawl.state: %s"), s->admin->detail);
         return false;
     }
     s->recovery_period_ms = number_of(s, "longest_period");
+    /* A standby has no current timeline, and its counter is not the primary's. */
+    if (is_true(s, "is_standby")) {
+        pawli_report_add(
+            report, PAWL_SEVERITY_WARN, "standby-reads",
+            N_("give pawl the primary's address, or turn off load balancing for this database"),
+            N_("a pooler has sent a read to a standby: pawl.state and the timeline were not checked, and lists of locks can be outdated"));
+        return true;
+    }
     if (is_true(s, "was_reset"))
         pawli_report_add(
             report, PAWL_SEVERITY_WARN, "state",
@@ -359,15 +370,17 @@ static void check_vacuum(const struct session *s, struct pawli_report *report)
 }
 
 /* Replaces check_commit() in a diagnosis that must not write. */
-static void check_write_settings(const struct session *s, int64_t n_standbys,
+static void check_write_settings(const struct session *s, bool lacks_standbys,
                                  struct pawli_report *report)
 {
     if (is_true(s, "is_read_only"))
         pawli_report_add(report, PAWL_SEVERITY_FAIL, "write", NULL,
                          N_("the server refuses to write: %s"), "transaction_read_only = on");
-    else if (n_standbys == 0 && text_of(s, "synchronous_standbys")[0] != '\0')
-        pawli_report_add(report, PAWL_SEVERITY_FAIL, "write", NULL,
-                         N_("grants wait for a synchronous standby, but none is connected"));
+    else if (lacks_standbys)
+        pawli_report_add(
+            report, PAWL_SEVERITY_FAIL, "write", NULL,
+            N_("grants wait for the synchronous standbys %s, but too few are connected"),
+            text_of(s, "synchronous_standbys"));
 }
 
 static void check_commit(struct session *s, struct pawli_report *report)
@@ -397,7 +410,7 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct session s, other;
     int64_t n_standbys = -1;
-    bool can_grant;
+    bool can_grant, lacks_standbys = false;
     int rc = session_open(&s, admin);
 
     if (rc == 0)
@@ -425,6 +438,7 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     s.recovery_period_ms = other.recovery_period_ms;
     if (run_statement(&other, pawli_pg_statistics_sql, 0, NULL) == 0) {
         n_standbys = number_of(&other, "n_standbys");
+        lacks_standbys = is_true(&other, "lacks_standbys");
         check_vacuum(&other, report);
     } else {
         pawli_report_add(report, PAWL_SEVERITY_INFO, "statistics", NULL,
@@ -434,7 +448,7 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     PQclear(other.statement.rows);
     check_durability(&s, n_standbys, report);
     if ((report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0)
-        check_write_settings(&s, n_standbys, report);
+        check_write_settings(&s, lacks_standbys, report);
     else if (can_grant)
         check_commit(&s, report);
     return session_close(&s, 0);

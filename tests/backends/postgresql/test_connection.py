@@ -7,11 +7,13 @@ import threading
 import time
 
 import pytest
-from postgresql_helpers import NO_WAIT, PATIENT, await_sql
+from postgresql_helpers import NO_WAIT, PATIENT, await_sql, findings
 
 from cases import await_true
-from pawl_cli import PAWL, environment
+from pawl_cli import PAWL, environment, try_lock
 from proxy import Proxy
+from stores.base import Member, find_program, free_port, is_listening
+from stores.postgresql import PostgreSQL
 
 PROCESSES = "FROM pg_stat_activity WHERE application_name = 'pawl'"
 STALLED_MAX = 3
@@ -225,3 +227,39 @@ def test_failed_tls_is_not_reported_as_a_wrong_password(server, actor, await_log
     primary.require_tls()
     actor(f"{server.url}?sslcert={primary.data}/PG_VERSION", "ready_ms=0")
     await_log("could not read certificate")
+
+
+@pytest.mark.slow
+def test_doctor_keeps_the_recovery_period_if_pgpool_reads_from_a_standby():
+    with PostgreSQL(n_standbys=1) as server:
+        port, config = free_port(), server.home / "pgpool.conf"
+        settings = {
+            "port": port,
+            "pcp_port": free_port(),
+            "num_init_children": 4,
+            "allow_clear_text_frontend_auth": "on",
+            "pool_passwd": "",
+            "sr_check_user": "pawl",
+            "sr_check_password": server.password,
+            # With such a list, every other function counts as a read.
+            "write_function_list": "nextval,setval",
+            "pid_file_name": server.home / "pgpool.pid",
+            # Its name changed in version 4.4. The other one is ignored.
+            **dict.fromkeys(["socket_dir", "unix_socket_directories"], server.home),
+            **dict.fromkeys(["pcp_socket_dir", "logdir"], server.home),
+        }
+        for number, member in enumerate(server.servers):
+            settings[f"backend_hostname{number}"] = "127.0.0.1"
+            settings[f"backend_port{number}"] = member.port
+            settings[f"backend_weight{number}"] = number
+        config.write_text("".join(f"{name} = '{value}'\n" for name, value in settings.items()))
+        (server.home / "pcp.conf").touch()
+        command = [find_program("pgpool"), "-n", "-f", config, "-F", server.home / "pcp.conf"]
+        url = f"postgresql://pawl:{server.password}@127.0.0.1:{port}/postgres"
+        log = server.folder / "pgpool.log"
+        with Member(command, log, lambda: is_listening(port), **server.run_as):
+            try_lock(url, code=0)
+            await_true(lambda: server.standby().sql("SELECT to_regclass('pawl.state')"), "replay")
+            found = findings(url)
+    assert found["standby-reads"]["severity"] == "warn"
+    assert "timeline" not in found and "recovery_period=0" not in str(found)
