@@ -281,8 +281,9 @@ int pawli_etcd_diagnose(struct pawli_admin *admin, struct pawli_report *report)
      * comparison always fails. */
     write_offset(&s, -1, offset);
     if (s.error < 0)
-        pawli_report_add(report, PAWL_SEVERITY_FAIL, "write", NULL, N_("etcd refuses writes: %s"),
-                         admin->detail);
+        pawli_report_add(report, PAWL_SEVERITY_FAIL,
+                         s.error == PAWL_ENOPERM ? "permission" : "write", NULL,
+                         N_("etcd refuses writes: %s"), admin->detail);
     pawli_report_add(report, PAWL_SEVERITY_INFO, "tokens", NULL,
                      N_("a fencing token is the etcd revision plus %s"), PAWLI_DECIMAL(offset));
     pawli_report_add(report, PAWL_SEVERITY_INFO, "guarantee", NULL,

@@ -207,6 +207,7 @@ struct snapshot {
     struct {
         struct pawli_admin admin; /* runs jobs on this node's store */
         bool is_up;
+        bool has_failed; /* the diagnosis has found that the node grants no locks */
         const char *rejected;
         struct pawli_endpoint endpoint;
     } nodes[PAWLI_QUORUM_MAX];
@@ -244,7 +245,7 @@ int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
     struct snapshot s = { .job.start = copy_state, .admin = admin };
     int error = admin->run(admin, &s.job);
-    size_t n_scanned = 0;
+    size_t n_scanned = 0, n_failed = 0;
 
     /* Scan the connected nodes first, and the disconnected ones only if still needed, because each
      * of those can cost a timeout. */
@@ -258,12 +259,49 @@ int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan)
         rc = pawli_redis_backend.list(&s.nodes[node].admin, scan);
         if (rc < 0 && s.nodes[node].admin.detail[0] == '\0')
             return rc; /* from scan->add, not from the node */
-        if (rc < 0)
-            error = node_error(&s, node, rc);
-        else if (++n_scanned == s.majority)
+        if (rc == 0 && ++n_scanned == s.majority)
             return 0;
+        /* A node that is down must not hide that the other nodes deny the scan. */
+        if (rc < 0 && error != PAWL_ENOPERM)
+            error = node_error(&s, node, rc);
+        if (rc < 0 && ++n_failed > s.n_nodes - s.majority)
+            break;
     }
     return error;
+}
+
+/* Returns whether a finding about one node means that this node grants no locks. The other failed
+ * checks report settings with which a node grants locks unsafely. */
+static bool stops_node(const struct pawl_finding *finding)
+{
+    static const char *const unsafe[] = { "aof", "appendfsync", "eviction", "primaries",
+                                          "recovery" };
+
+    for (size_t i = 0; i < sizeof unsafe / sizeof unsafe[0]; i++)
+        if (strcmp(finding->id, unsafe[i]) == 0)
+            return false;
+    return finding->severity == PAWL_SEVERITY_FAIL;
+}
+
+/* Turns the failures of single nodes into warnings. Call it while a majority grants locks, because
+ * only redundancy is then lost. */
+static void tolerate_failed_nodes(struct pawl_report *report)
+{
+    report->worst = PAWL_SEVERITY_OK;
+    for (size_t i = 0; i < report->n_findings; i++) {
+        if (stops_node(report->findings[i]))
+            report->findings[i]->severity = PAWL_SEVERITY_WARN;
+        report->worst = MAX(report->worst, report->findings[i]->severity);
+    }
+}
+
+static size_t count_usable_nodes(const struct snapshot *s)
+{
+    size_t n = 0;
+
+    for (size_t i = 0; i < s->n_nodes; i++)
+        n += s->nodes[i].is_up && !s->nodes[i].has_failed && s->nodes[i].rejected == NULL;
+    return n;
 }
 
 static void report_quorum(const struct snapshot *s, struct pawli_report *report)
@@ -321,7 +359,11 @@ int pawli_redlock_diagnose(struct pawli_admin *admin, struct pawli_report *repor
     bool checked_any = false;
 
     for (size_t i = 0; i < s.n_nodes; i++) {
+        size_t n_before = report->result.n_findings;
+
         rc = pawli_redis_backend.diagnose(&s.nodes[i].admin, report);
+        for (size_t j = n_before; j < report->result.n_findings; j++)
+            s.nodes[i].has_failed |= stops_node(report->result.findings[j]);
         checked_any |= rc == 0;
         if (rc < 0)
             rc = node_error(&s, i, rc);
@@ -329,6 +371,8 @@ int pawli_redlock_diagnose(struct pawli_admin *admin, struct pawli_report *repor
     if (!checked_any)
         return rc;
     rc = admin->run(admin, &s.job); /* every node has now tried to connect */
+    if (count_usable_nodes(&s) >= s.majority)
+        tolerate_failed_nodes(&report->result);
     report_quorum(&s, report);
     if ((report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0)
         report_shared_host(&s, report);

@@ -268,8 +268,8 @@ def test_scrape_does_not_wait_for_slow_checks(tmp_path):
         store.members[-1].pause()
         with Dashboard(tmp_path, store.url) as board:
             first = board.get("/metrics")[1]
-            assert "pawl_store_up 1" in first and "check_failed{" not in first
-            await_true(lambda: "check_failed{" in board.get("/metrics")[1], "the checks", 120)
+            assert "pawl_store_up 1" in first and "check_failed" not in first
+            await_true(lambda: "check_failed" in board.get("/metrics")[1], "the checks", 120)
 
 
 def test_locks_of_an_unknown_format_are_counted(redis, tmp_path):

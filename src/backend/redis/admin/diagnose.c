@@ -13,6 +13,7 @@
 
 #include "backend/admin.h"
 #include "backend/redis/admin/admin.h"
+#include "backend/redis/conn/errors.h"
 #include "backend/redis/node/barrier.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
@@ -54,6 +55,7 @@ struct server {
     bool is_before_7;
     bool is_cluster;
     bool is_promoted;
+    bool accepts_writes; /* check_writes() has seen this server accept a write */
     long long n_replicas;
 };
 
@@ -146,15 +148,21 @@ static const char *data_loss_fix(const struct server *s)
         "add recovery_period=30s to the address of every client. If the server can never fail over, appendonly yes with appendfsync always is enough");
 }
 
+/* Tries a write from a script, as a lock does. The settings alone do not show whether the server
+ * refuses it: for example, only some releases of Redis 6 apply min-replicas-to-write to scripts.
+ * The key does not exist, so SET with XX changes nothing, also in a read-only diagnosis. */
 static void check_writes(struct server *s)
 {
+    const char *prefix = s->session.admin->options->prefix;
     const redisReply *reply;
+    char key[PAWL_NAME_MAX];
 
-    if ((s->report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0)
-        return;
-    reply = SEND(s, "SET", s->probe_key, "x", "PX", "1");
-    if (is_error(reply, "") && !is_denied(reply) && !is_error(reply, "MOVED") &&
-        !is_error(reply, "ASK ") && !(is_error(reply, "NOREPLICAS") && s->is_before_7))
+    (void)snprintf(key, sizeof key, "%s{%s}pawl-doctor", prefix != NULL ? prefix : "",
+                   pawli_slot_tags[s->session.first_slot]);
+    reply = SEND(s, "EVAL", "return redis.pcall('SET', KEYS[1], 'x', 'XX')", "1", key);
+    s->accepts_writes = !is_error(reply, "");
+    if (!s->accepts_writes && !is_denied(reply) && !is_error(reply, "MOVED") &&
+        !is_error(reply, "ASK ") && pawli_redis_caught_error(reply->str) != PAWL_ENOPERM)
         REPORT(s, FAIL, "writes", N_("fix this first: no lock is granted, and renewals may fail"),
                N_("the server refuses to write: %s"), reply->str);
 }
@@ -192,7 +200,7 @@ static void check_min_replicas(struct server *s)
         REPORT(s, INFO, "replicas", NULL, N_("no replicas are connected"));
     else if (s->is_before_7)
         REPORT(
-            s, required > 0 ? FAIL : WARN, id, N_("upgrade to Redis 7 or Valkey"),
+            s, WARN, id, N_("upgrade to Redis 7 or Valkey"),
             N_("before Redis 7, scripts can ignore min-replicas-to-write: an isolated primary keeps granting locks"));
     else if (*max_lag == '\0')
         pawli_report_unverified(s->report, id, "min-replicas-to-write");
@@ -294,7 +302,7 @@ static void check_memory(struct server *s)
                N_("%s keys were evicted since startup, possibly including locks"),
                PAWLI_DECIMAL(evicted));
     if (limit > 0)
-        REPORT(s, used >= limit ? FAIL : severity, "memory",
+        REPORT(s, used >= limit && !s->accepts_writes ? FAIL : severity, "memory",
                N_("raise maxmemory or delete data: no lock is granted at the limit"),
                N_("%s of %s MB used"), PAWLI_DECIMAL(used / MEGABYTE),
                PAWLI_DECIMAL(limit / MEGABYTE));
@@ -337,7 +345,8 @@ static void check_persistence(struct server *s)
     if (info_equals(s, "aof_last_write_status:", "err"))
         REPORT(s, FAIL, "aof-write", disk_fix, N_("the last %s write failed"), "AOF");
     if (info_equals(s, "rdb_last_bgsave_status:", "err"))
-        REPORT(s, FAIL, "rdb", disk_fix, N_("the last %s write failed"), "RDB");
+        REPORT(s, s->accepts_writes ? WARN : FAIL, "rdb", disk_fix, N_("the last %s write failed"),
+               "RDB");
 }
 
 static void check_clients(struct server *s)
@@ -839,6 +848,7 @@ static void load_info(struct server *s, const redisReply *info)
     for (char *end = s->info; (end = strpbrk(end, "\r\n")) != NULL; end++)
         *end = '\0';
     s->is_before_7 = info_number(s, "redis_version:") == 5 || info_number(s, "redis_version:") == 6;
+    s->accepts_writes = false;
     s->is_cluster = info_number(s, "cluster_enabled:") == 1;
     s->is_promoted = info_number(s, "second_repl_offset:") > 0;
     s->n_replicas = info_number(s, "connected_slaves:");

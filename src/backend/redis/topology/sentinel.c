@@ -768,7 +768,10 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
     const struct pawli_endpoint *primary = &pawli_node_conn(service->node)->dialer.endpoint;
     const struct dead_peers *dead = find_dead_peers(service);
     int64_t down_after_ms = 0;
-    long long n_agree = (long long)pawli_election_count_supporters(&service->election);
+    /* The last vote of a sentinel that has since failed must not count. */
+    size_t n_agree =
+        MIN(pawli_election_count_supporters(&service->election), count_status(service, 0));
+    bool is_enough = total_sentinels(service) >= 3 && n_agree >= majority(service);
 
     for (size_t i = 0; i < service->election.n_voters; i++) {
         const struct sentinel *sentinel = service->sentinels[i];
@@ -791,8 +794,12 @@ static void service_diagnose(struct pawli_topology *topology, struct pawli_repor
                              PAWLI_DECIMAL(address->port));
         down_after_ms = MAX(down_after_ms, sentinel->voter->vote.down_after_ms);
     }
-    pawli_report_add(report, total_sentinels(service) >= 3 ? PAWL_SEVERITY_OK : PAWL_SEVERITY_WARN,
-                     "sentinels",
+    /* Without a recovery period no majority is needed, but a new client needs one sentinel. */
+    if (service->lapsed || n_agree == 0)
+        pawli_report_add(report, PAWL_SEVERITY_FAIL, "majority",
+                         N_("make a majority of the sentinels reachable"),
+                         N_("too few sentinels confirm the primary: acquires fail"));
+    pawli_report_add(report, is_enough ? PAWL_SEVERITY_OK : PAWL_SEVERITY_WARN, "sentinels",
                      N_("run at least three sentinels, and list all of them in the URL"),
                      N_("sentinels that name this primary: %s"), PAWLI_DECIMAL(n_agree));
     if (dead != NULL)
