@@ -16,10 +16,13 @@
 
 #include "common/lock_info.h"
 #include "common/options.h"
+#include "output/message.h"
 #include "output/printable.h"
 #include "support/log.h"
 
-#define REPORT_TTL_MS 60000
+/* The longest time for which a failed scan is cached. It is shorter than the two minutes after
+ * which an alert fires, so that a brief outage of a store with slow scans raises none. */
+#define FAILURE_TTL_MAX_MS 60000
 #define CHECKS_WAIT_S 1
 /* The pause between two scans of the store is at least this many times as long as a scan (see
  * update_pause()). While scans take a steady time, they use less than 5 % of the store's time. */
@@ -49,6 +52,7 @@ struct cache {
     int64_t pause_ms;
     int result;
     char detail[512];
+    bool is_denied; /* the last load lacked a permission, and that has been logged */
     struct pawl_lock_list *list;
     struct row *rows; /* one row for each lock in `list`, the most urgent first */
     struct pawl_report *report;
@@ -108,10 +112,20 @@ static int compare_rows(const void *a, const void *b)
     return info_compare_names(&x->lock, &y->lock);
 }
 
+/* Logs a missing permission once, until it has been granted. @detail is NULL if none is missing. */
+static void log_denial(struct cache *cache, const char *task, const char *detail)
+{
+    if (detail != NULL && !cache->is_denied)
+        log_line(LOG_WARN, "no permission to %s: %s%s", task, detail,
+                 acl_may_help(detail) ? "; pawl acl --operator prints the required ACL rule" : "");
+    cache->is_denied = detail != NULL;
+}
+
 static int load_locks(struct cache *cache)
 {
     int rc = pawl_list(client, config->pattern, 0, config->max_keys, &cache->list);
 
+    log_denial(cache, "list the locks", rc == PAWL_ENOPERM ? pawl_error_detail() : NULL);
     if (rc < 0)
         return rc;
     cache->rows = calloc(cache->list->n_locks + 1, sizeof *cache->rows);
@@ -130,7 +144,14 @@ static int load_locks(struct cache *cache)
 
 static int load_report(struct cache *cache)
 {
-    return pawl_diagnose(client, PAWL_DIAGNOSE_READ_ONLY, &cache->report);
+    int rc = pawl_diagnose(client, PAWL_DIAGNOSE_READ_ONLY, &cache->report);
+    const char *denial = rc == PAWL_ENOPERM ? pawl_error_detail() : NULL;
+
+    for (size_t i = 0; rc == PAWL_OK && i < cache->report->n_findings; i++)
+        if (strcmp(cache->report->findings[i]->id, "permission") == 0)
+            denial = cache->report->findings[i]->message;
+    log_denial(cache, "run all store checks", denial);
+    return rc;
 }
 
 static struct cache locks_cache = { .load = load_locks, .mutex = PTHREAD_MUTEX_INITIALIZER };
@@ -170,10 +191,14 @@ static void cache_refresh(struct cache *cache)
     cache->loaded_ms = now_ms();
     cache->duration_ms = cache->loaded_ms - start_ms;
     if (cache->result == PAWL_OK) {
-        update_pause(cache);
+        /* The checks are slow when a server hangs, not because they load the store. A longer pause
+         * would then delay an alert, or keep it active after the store has recovered. */
+        if (cache == &locks_cache)
+            update_pause(cache);
         cache->expires_ms = cache->loaded_ms + MAX(cache->ttl_ms, cache->pause_ms);
     } else {
-        cache->expires_ms = cache->loaded_ms + MAX(config->interval_ms, cache->pause_ms);
+        cache->expires_ms =
+            cache->loaded_ms + MAX(config->interval_ms, MIN(cache->pause_ms, FAILURE_TTL_MAX_MS));
         (void)snprintf(cache->detail, sizeof cache->detail, "%s", pawl_error_detail());
     }
 }
@@ -436,12 +461,15 @@ static void print_failed_checks(FILE *out)
  * would create an unlimited number of time series. */
 static void reply_metrics(struct http_request *request, const struct cache *cache)
 {
+    bool is_up = cache->result == PAWL_OK || cache->result == PAWL_ENOPERM;
     char text[4096];
     FILE *out = fmemopen(text, sizeof text, "w");
 
     if (out == NULL)
         return;
-    print_gauge(out, "up", cache->result == PAWL_OK, "1 if the last scan succeeded.");
+    print_gauge(out, "up", is_up, "1 if the last scan succeeded, or only lacked a permission.");
+    print_gauge(out, "scan_denied", cache->result == PAWL_ENOPERM,
+                "1 if the last scan lacked a permission.");
     print_gauge(out, "scan_seconds", (double)cache->duration_ms / 1000, "Duration of the scan.");
     if (cache->result == PAWL_OK) {
         struct totals t = compute_totals(cache->list);
@@ -456,8 +484,9 @@ static void reply_metrics(struct http_request *request, const struct cache *cach
                     "Waiters in the store's queues. More can wait inside the clients.");
         print_gauge(out, "longest_hold_seconds", (double)t.longest_hold_ms / 1000, "Oldest hold.");
         print_gauge(out, "longest_wait_seconds", (double)t.longest_wait_ms / 1000, "Oldest wait.");
-        print_failed_checks(out);
     }
+    if (is_up)
+        print_failed_checks(out);
     if (fclose(out) == 0)
         http_reply(request, 200, "text/plain; version=0.0.4; charset=utf-8", text, strlen(text));
 }
@@ -501,7 +530,7 @@ int api_open(const struct settings *settings)
 
     config = settings;
     locks_cache.ttl_ms = settings->interval_ms;
-    report_cache.ttl_ms = MAX(REPORT_TTL_MS, settings->interval_ms);
+    report_cache.ttl_ms = MAX(settings->check_interval_ms, settings->interval_ms);
     (void)pawl_url_redact(common_options.url, 0, redacted_url, sizeof redacted_url);
     command_options = hint_options();
     client_options.flags = common_options.insecure ? PAWL_TLS_INSECURE : 0u;

@@ -30,6 +30,8 @@ static const char help[] = N_(
 "  --bind ADDRESS     IP address to listen on (default: localhost)\n"
 "  --token-file FILE  access token; required unless on loopback\n"
 "  --interval TIME    shortest time between two scans (default: 1s)\n"
+"  --check-interval TIME\n"
+"                     time between two runs of the store checks (default: 1m)\n"
 "  --pattern GLOB     show only the locks that match\n"
 "  --max-keys N       keys per scan; 0 for no limit (default: 1000000)\n"
 "\n"
@@ -39,7 +41,7 @@ static const char help[] = N_(
 
 static struct settings values;
 static struct {
-    const char *port, *token_file, *interval, *max_keys;
+    const char *port, *token_file, *interval, *check_interval, *max_keys;
 } raw;
 
 static const struct option_spec specs[] = {
@@ -47,6 +49,7 @@ static const struct option_spec specs[] = {
     { "bind", OPTION_STRING, .variable = &values.bind },
     { "token-file", OPTION_STRING, .variable = &raw.token_file },
     { "interval", OPTION_STRING, .variable = &raw.interval },
+    { "check-interval", OPTION_STRING, .variable = &raw.check_interval },
     { "pattern", OPTION_STRING, .variable = &values.pattern },
     { "max-keys", OPTION_STRING, .variable = &raw.max_keys },
     { 0 },
@@ -96,6 +99,15 @@ static long require_count(const char *name, const char *text, long max)
     return count;
 }
 
+static int64_t require_interval_ms(const char *name, const char *text)
+{
+    int64_t interval_ms;
+
+    if (duration_parse(text, &interval_ms) != 0 || interval_ms < 100)
+        exit_usage(_("%s is '%s'; expected a duration of at least 100ms"), name, text);
+    return interval_ms;
+}
+
 static const char *or_default(const char *value, const char *fallback)
 {
     return value != NULL ? value : fallback;
@@ -117,9 +129,9 @@ const struct settings *settings_load(int argc, char **argv)
     values.port = (int)require_count("port", or_default(raw.port, "5004"), 65535);
     values.max_keys =
         (size_t)require_count("max-keys", or_default(raw.max_keys, "1000000"), 1000000000);
-    if (duration_parse(or_default(raw.interval, "1s"), &values.interval_ms) != 0 ||
-        values.interval_ms < 100)
-        exit_usage(_("interval is '%s'; expected a duration of at least 100ms"), raw.interval);
+    values.interval_ms = require_interval_ms("interval", or_default(raw.interval, "1s"));
+    values.check_interval_ms =
+        require_interval_ms("check-interval", or_default(raw.check_interval, "1m"));
     if (raw.token_file != NULL)
         values.token = read_token(raw.token_file);
     else if (!is_loopback(values.bind))

@@ -12,7 +12,7 @@ struct settings {
     const char *token; /* the bearer token that API requests must send, or NULL for none */
     int port;
     size_t max_keys;
-    int64_t interval_ms;
+    int64_t interval_ms, check_interval_ms;
 };
 
 /* Reads the settings, and returns a pointer to static storage. Also fills in the global

@@ -138,7 +138,16 @@ function showDoctor({ worst = "skipped", findings = [], message }) {
     message ? empty(message) : details);
 }
 
-function showProblem({ status, message, detail = "" }) {
+function showDenial(detail, store) {
+  patch($("status"), badge("warn", t("No permission")));
+  patch($("problem"), el("h2", t("The dashboard may not list the locks")), el("code", detail),
+    el("p", t(/^(postgres|etcd|zookeeper|file)/.test(store)
+      ? "Give the dashboard's user this permission in the store."
+      : "Give the dashboard's user the ACL rule that pawl acl --operator prints.")));
+}
+
+function showProblem({ status, code, message, detail = "", store }) {
+  if (code === "PAWL_ENOPERM") return showDenial(detail, store);
   patch($("status"), [401, 403].includes(status) ? "" : badge("fail", t("Offline")));
   if (status === 401) return patch($("problem"), el("h2", t("The token is wrong")));
   if (status === 403) return patch($("problem"), el("h2", t("Access is denied")), el("p", t(message)));

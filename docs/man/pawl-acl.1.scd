@@ -21,7 +21,7 @@ that starts with "&".
 	Name of the Redis user.
 
 *--operator*
-	Add the permissions for ls and doctor.
+	Add the permissions for ls, doctor and the dashboard.
 
 # EXAMPLES
 

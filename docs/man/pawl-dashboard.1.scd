@@ -16,7 +16,7 @@ The page shows locks, holders, wait queues and the store checks of
 The store is scanned only while there are requests. After a scan, the dashboard
 pauses for *--interval* or 20 times the duration of a scan, whichever is longer.
 That duration is the shorter one of the last two scans.
-The store checks run once a minute.
+The store checks run once a minute, or as *--check-interval* says.
 
 Without a token, a Host header other than loopback is rejected, which prevents
 DNS rebinding.
@@ -34,6 +34,9 @@ DNS rebinding.
 
 *--interval TIME*
 	Shortest time between two scans, at least 100ms. Default: 1s.
+
+*--check-interval TIME*
+	Time between two runs of the store checks, at least 100ms. Default: 1m.
 
 *--pattern GLOB*
 	Show only the locks that match.
@@ -73,11 +76,15 @@ routes return status 503 with the reason, never an empty list.
 
 # METRICS
 
-*GET /metrics* returns these Prometheus gauges. Only the first two remain during
+*GET /metrics* returns these Prometheus gauges. Only the first three remain during
 an outage.
 
 *pawl_store_up*, *pawl_store_scan_seconds*
-	Success and duration of the last scan.
+	Whether the last scan reached the store, and its duration.
+
+*pawl_store_scan_denied*
+	1 if the scan lacked a permission. The store then counts as up, and its
+	checks still run, but the totals are missing.
 
 *pawl_store_check_failed*
 	1 for each store check that fails. The label check is its id in

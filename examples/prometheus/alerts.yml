@@ -11,14 +11,30 @@ groups:
           summary: The dashboard {{ $labels.instance }} cannot reach a primary, or does not reply.
           runbook: docs/troubleshooting.md#the-store-has-an-incident
 
-      # The excluded checks report risky settings, with which the store still grants locks.
+      # The excluded checks report risky settings, with which the store still grants locks, or a
+      # permission that the dashboard's user lacks. The part after "or" bridges failed scans. If only
+      # some scans fail, this alert and the previous one would otherwise keep resetting each other.
       - alert: PawlStoreCheckFailed
-        expr: pawl_store_check_failed{check!~"aof|appendfsync|eviction|publication"} == 1
+        expr: |
+          (pawl_store_check_failed
+            or last_over_time(pawl_store_check_failed[2m]) and on (job, instance) (up == 0 or pawl_store_up == 0))
+          unless last_over_time(pawl_store_check_failed{
+            check=~"aof|appendfsync|eviction|independence|publication|permission|PAWL_ENOPERM"}[2m])
         for: 2m
         labels: { severity: critical }
         annotations:
           summary: The store fails the check "{{ $labels.check }}", and may refuse locks.
           runbook: docs/troubleshooting.md#the-store-refuses-writes
+
+      - alert: PawlDashboardDenied
+        expr: |
+          pawl_store_scan_denied == 1
+            or on (job, instance) pawl_store_check_failed{check=~"permission|PAWL_ENOPERM"} == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The dashboard {{ $labels.instance }} lacks a permission, which its log names.
+          runbook: docs/troubleshooting.md#the-configuration-is-wrong
 
       # The part after "and" ignores a single error, as in a restart of the store under little load.
       - alert: PawlStoreErrors

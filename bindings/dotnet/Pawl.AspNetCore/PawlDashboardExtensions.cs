@@ -39,8 +39,9 @@ public static class PawlDashboardExtensions
         if (isRegistered == false)
             throw new InvalidOperationException($"MapPawlDashboard needs {(provider is null ? "AddPawl" : $"AddKeyedPawl with the key '{provider}'")}.");
         // Created on first use, so that a test host with a mocked ILockProvider needs no store.
-        var api = new Lazy<DashboardApi>(() =>
-            new(provider is null ? services.GetRequiredService<ILockAdmin>() : services.GetRequiredKeyedService<ILockAdmin>(provider), pattern));
+        var api = new Lazy<DashboardApi>(() => new(
+            provider is null ? services.GetRequiredService<ILockAdmin>() : services.GetRequiredKeyedService<ILockAdmin>(provider),
+            pattern, RequestLog.For(services)));
         var isDevelopment = services.GetRequiredService<IHostEnvironment>().IsDevelopment();
 
         var group = endpoints.MapGroup(path).ExcludeFromDescription().WithMetadata(new OwnMetadataStart());

@@ -134,6 +134,9 @@ public class LockStoreException(string message, Exception? innerException = null
     /// failover, in which the previous holders restore their locks.
     /// </summary>
     internal bool IsNotReady { get; init; }
+
+    /// <summary>The store has accepted the login, but has refused a command.</summary>
+    internal bool LacksPermission { get; init; }
 }
 
 /// <summary>

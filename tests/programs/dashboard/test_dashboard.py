@@ -440,3 +440,17 @@ def test_page(redis, tmp_path, server):
         assert not find("#locks").is_displayed()
         redis.start()
         shows("#locks", "当前没有")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", [Dashboard, EmbeddedDashboard])
+def test_page_and_log_name_a_missing_permission(redis, tmp_path, server):
+    redis(*shlex.split(pawl(None, "acl", code=0).out))
+    url = redis.url.replace("://", "://pawl:PASSWORD@")
+    with server(tmp_path, url) as board, chromium() as driver:
+        driver.get(f"http://127.0.0.1:{board.port}{board.base}")
+        problem = until(lambda: driver.find_element("css selector", "#problem").text)
+        assert driver.find_element("css selector", "#status").text == "No permission"
+        log = until(lambda: "permission" in (text := board.log.read_text()) and text)
+        for text in (problem, log):
+            assert "'scan'" in text and "pawl acl --operator" in text

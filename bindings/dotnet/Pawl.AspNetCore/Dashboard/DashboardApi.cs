@@ -2,6 +2,7 @@ using System.Text.Encodings.Web;
 using System.Text.Json;
 using System.Text.Json.Nodes;
 using Microsoft.AspNetCore.Http;
+using Microsoft.Extensions.Logging;
 
 namespace Pawl.AspNetCore;
 
@@ -9,7 +10,7 @@ namespace Pawl.AspNetCore;
 /// Serves the dashboard's JSON API, in the same format as the standalone dashboard (dashboard/api.c). The replies are
 /// built from JSON nodes, so the application's serializer options cannot change them.
 /// </summary>
-internal sealed class DashboardApi(ILockAdmin admin, string pattern)
+internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger logger)
 {
     private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000;
     private static readonly string[] Severities = ["ok", "info", "skipped", "warn", "fail"];
@@ -24,6 +25,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
 
     private readonly SharedScan<LockList> locks = new(() => admin.ListAsync(pattern, new() { MaxKeys = MaxKeys }), TimeSpan.FromSeconds(1));
     private readonly SharedScan<StoreReport> report = new(() => admin.DiagnoseAsync(new() { ReadOnly = true }), TimeSpan.FromMinutes(1));
+
+    private string? loggedDenial;
 
     private enum Urgency { MinHold, Leader, Held, Waiters, Problem }
 
@@ -53,13 +56,20 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern)
             const int Status = StatusCodes.Status503ServiceUnavailable;
             // Separate the fixed error text, which the page can translate, from the variable detail after it.
             var parts = error.Message.Split(": ", 2);
-            await SendAsync(http, Status, new()
+            var problem = new JsonObject
             {
                 ["status"] = Status,
                 ["message"] = parts[0],
                 ["detail"] = parts.ElementAtOrDefault(1) ?? "",
                 ["store"] = admin.Address,
-            });
+            };
+            if (error is LockStoreException { LacksPermission: true })
+            {
+                problem["code"] = "PAWL_ENOPERM";
+                if (Interlocked.Exchange(ref loggedDenial, error.Message) is null)
+                    logger.DashboardDenied(error.Message);
+            }
+            await SendAsync(http, Status, problem);
         }
     }
 

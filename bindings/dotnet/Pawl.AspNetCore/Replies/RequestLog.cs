@@ -18,6 +18,10 @@ internal static partial class RequestLog
     [LoggerMessage(22, LogLevel.Warning, "This version of ASP.NET Core lacks the non-public member {Member}. An endpoint"
         + " filter or middleware may commit after a lock is lost, unless it passes RequestAborted. Update Pawl.AspNetCore")]
     public static partial void FrameworkMemberMissing(this ILogger logger, string member);
+
+    [LoggerMessage(23, LogLevel.Warning,
+        "The dashboard lacks a permission: {Reason}. On Redis, it needs the ACL rule that pawl acl --operator prints")]
+    public static partial void DashboardDenied(this ILogger logger, string reason);
 }
 
 /// <summary>

@@ -44,7 +44,11 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
             (Native.ECLOSED, _) => new ObjectDisposedException(nameof(LockProvider)),
             (Native.ENAME, _) => new InvalidLockNameException(message) { LockName = lockName },
             (_, Native.CLASS_USAGE) => new LockUsageException(message) { LockName = lockName },
-            (_, Native.CLASS_DENIED) => new LockAccessDeniedException(message) { LockName = lockName },
+            (_, Native.CLASS_DENIED) => new LockAccessDeniedException(message)
+            {
+                LockName = lockName,
+                LacksPermission = Code == Native.ENOPERM,
+            },
             _ => new LockStoreException(message)
             {
                 LockName = lockName,
