@@ -51,7 +51,7 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
         return pawli_fail(PAWL_EURL,
                           "url: this libpawl was built without %s://. ZooKeeper is not available "
                           "on Windows; otherwise install the development package of that store's "
-                          "client library, and build pawl again",
+                          "client library, and build pawl again. With ./dev pack, name the store",
                           url->scheme->name);
     rc = pawli_url_apply_options(url, &all);
     is_default.command_timeout = all.command_timeout_ms == 0;

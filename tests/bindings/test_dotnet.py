@@ -565,6 +565,7 @@ def test_documented_minimal_api_runs_under_native_aot(redis, feed, tmp_path):
         assert reply(curl(service.port, "/orders/1", "-X", "POST")) == (200, "")
         redis("SET", "lock:order:1", "another holder")
         assert reply(curl(service.port, "/orders/1", "-X", "POST"))[0] == 409
+        assert "non-public member" not in service.log.read_text()
 
 
 @pytest.mark.slow

@@ -53,7 +53,8 @@ internal static class FrameworkInternals
     public static void ReportMissing(ILogger logger, bool hasControllers)
     {
         Check<IList>(FilterFactories?.FieldType, "EndpointBuilder._filterFactories");
-        Check<IEndpointRouteBuilder>(Group?.FieldType, "GroupEndpointDataSource._routeGroupBuilder");
+        // Compare with the class, because the trimmer removes its interfaces from an application without route groups.
+        Check<RouteGroupBuilder>(Group?.FieldType, "GroupEndpointDataSource._routeGroupBuilder");
         Check<IEnumerable>(Routes?.FieldType, "RouteEndpointDataSource._routeEntries");
         Check<List<Action<EndpointBuilder>>>(Conventions?.PropertyType, "RouteEntry.Conventions");
         if (hasControllers)

@@ -1,5 +1,6 @@
 using System.Reflection;
 using System.Runtime.InteropServices;
+using System.Text.RegularExpressions;
 using Microsoft.Win32.SafeHandles;
 
 namespace Pawl;
@@ -126,11 +127,33 @@ internal static unsafe partial class Native
             if (string.IsNullOrEmpty(path) && NativeLibrary.TryLoad("libpawl.so.0", assembly, searchPath, out var other))
                 return other;
             throw new DllNotFoundException(
-                $"Cannot load libpawl for {RuntimeInformation.RuntimeIdentifier}. Install libpawl, use a package that "
-                + "was built for this platform, or set PAWL_LIBRARY to the library's path. The inner exception "
-                + "names the file.", error);
+                $"Cannot load libpawl for {RuntimeInformation.RuntimeIdentifier}. {AdviceFor(error.Message)}", error);
         }
     }
+
+    /// <summary>Finds the cause among the errors that the system's loader has reported, one for each path tried.</summary>
+    private static string AdviceFor(string loaderErrors)
+    {
+        const string Portable = "packages of ./dev dist or of the Docker build, which contain their dependencies";
+        if (MissingDependency().Match(loaderErrors) is { Success: true, Groups: [_, var library] })
+        {
+            return $"It needs {library}, which is not installed. Install the system package that has this file, or use the "
+                + $"{Portable}. For Redis, the packages of ./dev pack without arguments need only OpenSSL.";
+        }
+        if (MissingVersion().Match(loaderErrors) is { Success: true, Groups: [_, var version] })
+        {
+            return $"It needs {version}, and this system has an older version. Build the packages on a system that is not "
+                + $"newer than this one, or use the {Portable}.";
+        }
+        return "Install libpawl, use a package that was built for this platform, or set PAWL_LIBRARY to the library's "
+            + "path. The inner exception names the file.";
+    }
+
+    [GeneratedRegex(@"(?<!\S)(?!libpawl)(lib[\w+-]+\.so[.\d]+): cannot open shared object file")]
+    private static partial Regex MissingDependency();
+
+    [GeneratedRegex(@"version `(\w+_[.\d]+)' not found")]
+    private static partial Regex MissingVersion();
 
     public static string Text(nint utf8) => Marshal.PtrToStringUTF8(utf8) ?? "";
 
