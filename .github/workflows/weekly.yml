@@ -75,6 +75,24 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: micromamba create -y -p /opt/server -c conda-forge ${{ matrix.server }}
       - run: ./dev test --all backends conformance faults -k 'redis or sentinel or cluster or redlock'
+      - run: ./dev test --all programs/dashboard/test_critical_alerts.py
+
+  # Debian has OpenSSL 3. Version 4 differs most in how it cleans up at exit.
+  openssl-4:
+    runs-on: ubuntu-latest
+    container:
+      image: debian:12
+      options: --privileged
+    timeout-minutes: 60
+    env:
+      PKG_CONFIG_PATH: /opt/openssl/lib/pkgconfig
+    steps:
+      - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: micromamba create -y -p /opt/openssl -c conda-forge openssl=4
+      - run: ./dev build && ldd build/lib/libpawl.so.0 | grep libssl.so.4
+      - run: ./dev test --all unit platform conformance programs/cli/test_tls.py
 
   # Pawl.AspNetCore depends on internals of ASP.NET Core.
   newest-dotnet:
