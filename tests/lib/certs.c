@@ -77,7 +77,7 @@ static struct authority make_certificate(const char *name, const char *alt_names
 {
     static long serial = 1;
     struct authority made = { X509_new(), EVP_EC_gen("P-256") };
-    X509_NAME *subject = X509_get_subject_name(made.cert);
+    X509_NAME *subject = X509_NAME_new();
     X509 *issuer = by == NULL ? made.cert : by->cert;
 
     assert_non_null(made.key);
@@ -87,6 +87,8 @@ static struct authority make_certificate(const char *name, const char *alt_names
     X509_gmtime_adj(X509_getm_notAfter(made.cert), to);
     X509_set_pubkey(made.cert, made.key);
     X509_NAME_add_entry_by_txt(subject, "CN", MBSTRING_ASC, (const unsigned char *)name, -1, -1, 0);
+    X509_set_subject_name(made.cert, subject);
+    X509_NAME_free(subject);
     X509_set_issuer_name(made.cert, X509_get_subject_name(issuer));
     add_extension(made.cert, issuer, NID_basic_constraints,
                   by == NULL ? "critical,CA:TRUE" : "CA:FALSE");
