@@ -214,6 +214,7 @@ if libpq_dep.found()
     'backend/postgresql/bundled_libpq.c',
     'backend/postgresql/connection.c',
     'backend/postgresql/errors.c',
+    'backend/postgresql/libpq_tls.c',
     'backend/postgresql/protocol.c',
     'backend/postgresql/stalled.c',
   )

@@ -77,7 +77,8 @@ jobs:
       - run: ./dev test --all backends conformance faults -k 'redis or sentinel or cluster or redlock'
       - run: ./dev test --all programs/dashboard/test_critical_alerts.py
 
-  # Debian has OpenSSL 3. Version 4 differs most in how it cleans up at exit.
+  # Debian has OpenSSL 3. Version 4 differs most in how it cleans up at exit. Debian's libpq
+  # keeps using version 3, so this also tests both versions in one process.
   openssl-4:
     runs-on: ubuntu-latest
     container:
@@ -92,7 +93,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: micromamba create -y -p /opt/openssl -c conda-forge openssl=4
       - run: ./dev build && ldd build/lib/libpawl.so.0 | grep libssl.so.4
-      - run: ./dev test --all unit platform conformance programs/cli/test_tls.py
+      - run: ./dev test --all unit platform conformance backends/postgresql programs/cli/test_tls.py
 
   # Pawl.AspNetCore depends on internals of ASP.NET Core.
   newest-dotnet:

@@ -41,6 +41,9 @@ if get_option('bundled_openssl')
 endif
 
 platform_deps = [openssl_dep, threads_dep]
+if not get_option('bundled_openssl')
+  platform_deps += cc.find_library('dl', required: false) # a part of libc since glibc 2.34
+endif
 if platform == 'windows'
   platform_deps = [openssl_dep,
     declare_dependency(link_args: ['-ladvapi32', '-lws2_32', '-lbcrypt', '-lcrypt32'])]

@@ -31,6 +31,13 @@ struct pawli_trust_store {
 /* Returns the options for OPENSSL_init_ssl() that select the system's configuration, if any. */
 uint64_t pawli_openssl_config_options(void);
 
+typedef void (*pawli_function)(void);
+/* Returns the function @name of the OpenSSL that another library uses. @of_library is any function
+ * of that library, and @own is the function @name of pawl's OpenSSL, which is the result if no
+ * other is found. May be called at any time. */
+pawli_function pawli_openssl_function(pawli_function of_library, const char *name,
+                                      pawli_function own);
+
 /* Returns the path of the system's CA file, or NULL on Windows. May be called at any time. */
 const char *pawli_trust_store_file(void);
 

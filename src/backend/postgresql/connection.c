@@ -12,7 +12,6 @@
 #include <string.h>
 
 #include <libpq-fe.h>
-#include <openssl/ssl.h>
 
 #include <pawl.h>
 
@@ -20,6 +19,7 @@
 #include "backend/credentials.h"
 #include "backend/postgresql/address.h"
 #include "backend/postgresql/errors.h"
+#include "backend/postgresql/libpq_tls.h"
 #include "backend/postgresql/sql.h"
 #include "backend/postgresql/stalled.h"
 #include "backend/url.h"
@@ -255,13 +255,6 @@ static int64_t number_in(const PGresult *rows, const char *column)
     return MIN(MAX(number, 0), INT64_MAX / 2);
 }
 
-static bool has_client_certificate(PGconn *conn)
-{
-    const SSL *ssl = PQsslStruct(conn, "OpenSSL");
-
-    return ssl != NULL && SSL_get_certificate(ssl) != NULL;
-}
-
 static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
 {
     char reason[256];
@@ -272,7 +265,7 @@ static void on_checked(struct pawli_pg_connection *c, const PGresult *rows)
     c->has_pooler = number_in(rows, "pid") != PQbackendPID(c->conn);
     c->lacks_tls = c->prefers_tls && !PQsslInUse(c->conn);
     c->lacks_authentication = !PQconnectionUsedPassword(c->conn) && PQhost(c->conn)[0] != '/' &&
-                              !has_client_certificate(c->conn);
+                              !pawli_pg_tls_has_client_certificate(c->conn);
     c->clock_offset_us = number_in(rows, "now_us") - pawli_boot_ns() / PAWLI_NS_PER_US;
     if (number_in(rows, "version") < OLDEST_VERSION)
         disconnect(c, PAWL_EVERSION, "pawl needs PostgreSQL 12 or later");
@@ -700,6 +693,7 @@ int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *ur
     if (pawli_random_id(stpcpy(c->channel, "pawl_")) < 0)
         return pawli_fail(PAWL_ESYSTEM, "no random numbers are available");
     pawli_openssl_init(); /* even without TLS, libpq needs OpenSSL to hash passwords */
+    pawli_pg_tls_init();
     c->hosts = (struct pawli_hosts){
         .dialed = on_dialed, .failed = on_all_failed, .log = env->log, .log_arg = env->arg
     };

@@ -8,10 +8,10 @@
 #include <string.h>
 
 #include <libpq-fe.h>
-#include <openssl/ssl.h>
 
 #include <pawl.h>
 
+#include "backend/postgresql/libpq_tls.h"
 #include "net/guard.h"
 #include "net/loop.h"
 #include "platform/libc.h"
@@ -26,13 +26,10 @@
  * would then stay inside OpenSSL, and the socket would not become readable again. */
 bool pawli_pg_read_input(PGconn *conn)
 {
-    const SSL *ssl;
-
     do {
         if (!PQconsumeInput(conn))
             return false;
-        ssl = PQsslStruct(conn, "OpenSSL");
-    } while (ssl != NULL && SSL_pending(ssl) > 0);
+    } while (pawli_pg_tls_has_input(conn));
     return true;
 }
 

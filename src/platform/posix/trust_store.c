@@ -2,6 +2,7 @@
  * whose paths the variables SSL_CERT_FILE and SSL_CERT_DIR can override. */
 #include "platform/trust_store.h"
 
+#include <dlfcn.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
@@ -50,6 +51,30 @@ static const char *default_file(void)
 uint64_t pawli_openssl_config_options(void)
 {
     return CONFIG_OPTIONS;
+}
+
+pawli_function pawli_openssl_function(pawli_function of_library, const char *name,
+                                      pawli_function own)
+{
+#ifdef PAWLI_BUNDLED_OPENSSL
+    (void)of_library;
+    (void)name;
+    return own;
+#else
+    union {
+        pawli_function function;
+        void *address;
+    } inside = { of_library }, found = { NULL };
+    Dl_info info;
+    void *library =
+        dladdr(inside.address, &info) != 0 ? dlopen(info.dli_fname, RTLD_LAZY | RTLD_NOLOAD) : NULL;
+
+    if (library != NULL) {
+        found.address = dlsym(library, name); /* also searches the library's dependencies */
+        (void)dlclose(library);
+    }
+    return found.address != NULL ? found.function : own;
+#endif
 }
 
 static const char *choose_path(const char *variable, const char *default_path)

@@ -181,6 +181,14 @@ uint64_t pawli_openssl_config_options(void)
     return OPENSSL_INIT_NO_LOAD_CONFIG;
 }
 
+pawli_function pawli_openssl_function(pawli_function of_library, const char *name,
+                                      pawli_function own)
+{
+    (void)of_library;
+    (void)name;
+    return own;
+}
+
 int pawli_trust_store_load(struct pawli_trust_store *roots)
 {
     static struct pawli_once once = PAWLI_ONCE_INIT;
