@@ -5,6 +5,7 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
@@ -83,48 +84,77 @@ int pawli_folder_check_writable(const char *path)
 }
 
 #ifdef PAWLI_LINUX
-/* Lets the owner of @folder, and its group if that may write, use the file. The file's owner needs
- * no privilege for that. An ACL that the file has inherited from the folder is kept. */
-static void share_by_acl(int fd, const struct stat *folder)
-{
-    static const char attribute[] = "system.posix_acl_access";
-    /* The kernel's format, from linux/posix_acl.h and linux/posix_acl_xattr.h. */
-    enum { VERSION = 2, READ_WRITE = 6 };
-    enum { OWNER = 1, USER = 2, OWNING_GROUP = 4, GROUP = 8, MASK = 16, OTHERS = 32 };
-    const struct {
-        uint32_t version;
-        struct {
-            uint16_t tag, permissions;
-            uint32_t id;
-        } entries[6];
-    } acl = {
-        htole32(VERSION),
-        {
-            { htole16(OWNER), htole16(READ_WRITE), 0 },
-            { htole16(USER), htole16(READ_WRITE), htole32(folder->st_uid) },
-            { htole16(OWNING_GROUP), 0, 0 },
-            { htole16(GROUP), htole16(folder->st_mode & S_IWGRP ? READ_WRITE : 0),
-              htole32(folder->st_gid) },
-            { htole16(MASK), htole16(READ_WRITE), 0 },
-            { htole16(OTHERS), 0, 0 },
-        },
-    };
+/* The kernel's format of an ACL, from linux/posix_acl.h and linux/posix_acl_xattr.h. Its numbers
+ * are little-endian, and its entries are sorted by their tags. */
+#define ACL_ATTRIBUTE "system.posix_acl_access"
+#define ACL_VERSION 2
+#define ACL_READ_WRITE 6
+#define ACL_INHERITED_MAX 64
+enum acl_tag { OWNER = 1, USER = 2, OWNING_GROUP = 4, GROUP = 8, MASK = 16, OTHERS = 32 };
 
-    if (fgetxattr(fd, attribute, NULL, 0) <= 0)
-        (void)fsetxattr(fd, attribute, &acl, sizeof acl, 0);
+struct acl {
+    uint32_t version;
+    struct acl_entry {
+        uint16_t tag, permissions;
+        uint32_t id;
+    } entries[ACL_INHERITED_MAX + 6];
+};
+
+static struct acl_entry acl_entry(enum acl_tag tag, bool may_use, uint32_t id)
+{
+    return (struct acl_entry){ htole16((uint16_t)tag), htole16(may_use ? ACL_READ_WRITE : 0),
+                               htole32(id) };
+}
+
+/* Lets the owner of @folder, and its group if that may write, use the file. The file's owner needs
+ * no privilege for that. Users and groups that the file has inherited from the folder's default ACL
+ * keep their entries. Returns false if the file system has no ACLs. */
+static bool share_by_acl(int fd, const struct stat *folder)
+{
+    const struct acl_entry own[] = {
+        acl_entry(OWNER, true, 0),
+        acl_entry(USER, true, folder->st_uid),
+        acl_entry(OWNING_GROUP, false, 0),
+        acl_entry(GROUP, (folder->st_mode & S_IWGRP) != 0, folder->st_gid),
+        acl_entry(MASK, true, 0),
+        acl_entry(OTHERS, false, 0),
+    };
+    struct acl inherited = { 0 }, acl = { .version = htole32(ACL_VERSION) };
+    size_t n = 0;
+
+    (void)fgetxattr(fd, ACL_ATTRIBUTE, &inherited,
+                    offsetof(struct acl, entries[ACL_INHERITED_MAX]));
+    for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
+        bool is_named = le16toh(own[i].tag) == USER || le16toh(own[i].tag) == GROUP;
+
+        acl.entries[n++] = own[i];
+        for (size_t j = 0; is_named && j < ACL_INHERITED_MAX; j++)
+            if (inherited.entries[j].tag == own[i].tag && inherited.entries[j].id != own[i].id)
+                acl.entries[n++] = inherited.entries[j];
+    }
+    return fsetxattr(fd, ACL_ATTRIBUTE, &acl, sizeof acl.version + n * sizeof own[0], 0) == 0;
+}
+
+/* Returns whether only the users who may write to a folder can reach the files in it. */
+static bool admits_only_writers(mode_t mode)
+{
+    return (mode & S_IXOTH) == 0 && (mode & (S_IWGRP | S_IXGRP)) != S_IXGRP;
 }
 #endif
 
 /* Gives a file the group of @folder, and as root also its owner. A seccomp filter, such as that of
  * a hardened systemd unit, can kill a process that calls fchown(). A process cannot find out what
- * its filter allows, so under any filter it uses an ACL instead. */
+ * its filter allows, so under any filter it uses an ACL instead. Without ACLs, it leaves the
+ * protection of the file to the folder. */
 static void change_owner(int fd, const struct stat *folder)
 {
     uid_t owner = geteuid() == 0 ? folder->st_uid : (uid_t)-1;
 
 #ifdef PAWLI_LINUX
-    if (prctl(PR_GET_SECCOMP) > 0 || fchown(fd, owner, folder->st_gid) != 0)
-        share_by_acl(fd, folder);
+    if (prctl(PR_GET_SECCOMP) <= 0 && fchown(fd, owner, folder->st_gid) == 0)
+        return;
+    if (!share_by_acl(fd, folder) && admits_only_writers(folder->st_mode))
+        (void)fchmod(fd, S_IRUSR | S_IWUSR | S_IRGRP | S_IWGRP | S_IROTH | S_IWOTH);
 #else
     (void)!fchown(fd, owner, folder->st_gid);
 #endif
