@@ -125,6 +125,9 @@ static int load_locks(struct cache *cache)
 {
     int rc = pawl_list(client, config->pattern, 0, config->max_keys, &cache->list);
 
+    /* Protected mode refuses every remote client, whichever permissions its user has. */
+    if (rc == PAWL_ENOPERM && strstr(pawl_error_detail(), "protected mode") != NULL)
+        rc = PAWL_ECONNECT;
     log_denial(cache, "list the locks", rc == PAWL_ENOPERM ? pawl_error_detail() : NULL);
     if (rc < 0)
         return rc;

@@ -19,7 +19,7 @@ groups:
           (pawl_store_check_failed
             or last_over_time(pawl_store_check_failed[2m]) and on (job, instance) (up == 0 or pawl_store_up == 0))
           unless last_over_time(pawl_store_check_failed{
-            check=~"aof|appendfsync|eviction|independence|publication|permission|PAWL_ENOPERM"}[2m])
+            check=~"aof|appendfsync|eviction|publication|permission|PAWL_ENOPERM"}[2m])
         for: 2m
         labels: { severity: critical }
         annotations:

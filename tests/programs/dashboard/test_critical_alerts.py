@@ -37,12 +37,15 @@ MIN_REPLICAS = ("--min-replicas-to-write", "1")
 class Observer(Monitoring):
     """Dashboards for the given URLs, and Prometheus."""
 
-    def watch(self, *urls):
-        """Start monitoring a healthy store."""
+    def start(self, *urls):
         self.urls = urls
         for url in urls:
             self.start_dashboard(url, "--check-interval", "1s")
         self.start_prometheus()
+
+    def watch(self, *urls):
+        """Start monitoring a healthy store."""
+        self.start(*urls)
         self.await_agreement("healthy", must_work=True)
 
     def locks_work(self):
@@ -161,6 +164,13 @@ def test_redlock(observer, fault):
     store = observer.enter_context(Redlock(size=3, query=SHORT_RECOVERY))
     observer.watch(store.url, acl_url(store))
     observer.take_down(store.members, fault)
+
+
+def test_redlock_with_one_server_under_two_addresses(observer):
+    store = observer.enter_context(Redlock(size=3))
+    first, second, _ = (f"127.0.0.1:{node.port}" for node in store.members)
+    observer.start(f"redlock://{first},{second},{first.replace('127.0.0.1', 'localhost')}")
+    assert not observer.await_agreement("a duplicate node")
 
 
 @pytest.mark.parametrize(

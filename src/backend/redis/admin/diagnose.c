@@ -148,6 +148,25 @@ static const char *data_loss_fix(const struct server *s)
         "add recovery_period=30s to the address of every client. If the server can never fail over, appendonly yes with appendfsync always is enough");
 }
 
+enum feature { LOCKING, QUEUEING, NOTIFICATION, INSPECTION };
+
+static void report_denied(struct server *s, const char *command, enum feature feature)
+{
+    const char *fix = N_("pawl acl prints the required ACL rule");
+
+    if (feature == LOCKING)
+        REPORT(s, FAIL, "permission", fix, N_("no permission for %s: locks do not work"), command);
+    else if (feature == QUEUEING)
+        REPORT(s, WARN, "permission", fix,
+               N_("no permission for %s: clients cannot wait for a lock"), command);
+    else if (feature == NOTIFICATION)
+        REPORT(s, WARN, "permission", fix, N_("no permission for %s: waiters are notified late"),
+               command);
+    else
+        REPORT(s, WARN, "permission", fix,
+               N_("no permission for %s: some locks cannot be inspected"), command);
+}
+
 /* Tries a write from a script, as a lock does. The settings alone do not show whether the server
  * refuses it: for example, only some releases of Redis 6 apply min-replicas-to-write to scripts.
  * The key does not exist, so SET with XX changes nothing, also in a read-only diagnosis. */
@@ -161,10 +180,13 @@ static void check_writes(struct server *s)
                    pawli_slot_tags[s->session.first_slot]);
     reply = SEND(s, "EVAL", "return redis.pcall('SET', KEYS[1], 'x', 'XX')", "1", key);
     s->accepts_writes = !is_error(reply, "");
-    if (!s->accepts_writes && !is_denied(reply) && !is_error(reply, "MOVED") &&
-        !is_error(reply, "ASK ") && pawli_redis_caught_error(reply->str) != PAWL_ENOPERM)
+    if (s->accepts_writes || is_error(reply, "MOVED") || is_error(reply, "ASK "))
+        return;
+    if (!is_denied(reply) && pawli_redis_caught_error(reply->str) != PAWL_ENOPERM)
         REPORT(s, FAIL, "writes", N_("fix this first: no lock is granted, and renewals may fail"),
                N_("the server refuses to write: %s"), reply->str);
+    else if ((s->report->flags & PAWL_DIAGNOSE_READ_ONLY) != 0) /* check_permissions() is skipped */
+        report_denied(s, is_denied(reply) ? "eval" : "set", LOCKING);
 }
 
 static void check_version(struct server *s)
@@ -434,25 +456,6 @@ static void check_slow_scripts(struct server *s)
         REPORT(s, max_us > SLOW_US ? WARN : INFO, "slow",
                N_("see SLOWLOG GET: a slow script delays all renewals"),
                N_("the slowest script in the slow log took %s us"), PAWLI_DECIMAL(max_us));
-}
-
-enum feature { LOCKING, QUEUEING, NOTIFICATION, INSPECTION };
-
-static void report_denied(struct server *s, const char *command, enum feature feature)
-{
-    const char *fix = N_("pawl acl prints the required ACL rule");
-
-    if (feature == LOCKING)
-        REPORT(s, FAIL, "permission", fix, N_("no permission for %s: locks do not work"), command);
-    else if (feature == QUEUEING)
-        REPORT(s, WARN, "permission", fix,
-               N_("no permission for %s: clients cannot wait for a lock"), command);
-    else if (feature == NOTIFICATION)
-        REPORT(s, WARN, "permission", fix, N_("no permission for %s: waiters are notified late"),
-               command);
-    else
-        REPORT(s, WARN, "permission", fix,
-               N_("no permission for %s: some locks cannot be inspected"), command);
 }
 
 /* Returns the fields replid, start and wait of the recovery marker (lua/lib/marker.lua). A cluster
