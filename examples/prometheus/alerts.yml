@@ -8,7 +8,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: The dashboard {{ $labels.instance }} cannot reach a primary, or does not reply.
+          summary: The dashboard {{ $labels.instance }} cannot reach a primary, cannot log in, or does not reply.
           runbook: docs/troubleshooting.md#the-store-has-an-incident
 
       # The excluded checks report risky settings, with which the store still grants locks, or a

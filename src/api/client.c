@@ -48,11 +48,12 @@ static int open_client(struct pawli_url *url, const struct pawl_client_options *
     if (rc < 0)
         return rc;
     if (backend == NULL)
-        return pawli_fail(PAWL_EURL,
-                          "url: this libpawl was built without %s://. ZooKeeper is not available "
-                          "on Windows; otherwise install the development package of that store's "
-                          "client library, and build pawl again. With ./dev pack, name the store",
-                          url->scheme->name);
+        return pawli_fail(
+            PAWL_EURL,
+            "url: this libpawl was built without %s://. For .NET, run ./dev pack "
+            "postgresql etcd, and delete pawl from NuGet's cache. Otherwise build pawl "
+            "with that store's client library. ZooKeeper is not available on Windows",
+            url->scheme->name);
     rc = pawli_url_apply_options(url, &all);
     is_default.command_timeout = all.command_timeout_ms == 0;
     is_default.release_timeout = all.release_timeout_ms == 0;
