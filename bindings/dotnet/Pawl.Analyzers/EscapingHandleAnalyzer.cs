@@ -8,13 +8,13 @@ using Microsoft.CodeAnalysis.Operations;
 namespace Pawl.Analyzers;
 
 /// <summary>
-/// Reports a reentrant lock handle that leaves the method which acquired it, for example into a field or a background
-/// task.
+/// Reports a reentrant lock handle that leaves the method which acquired it, for example into a background task or a
+/// work queue.
 /// </summary>
 /// <remarks>
 /// The acquiring method can re-enter the lock until the handle is disposed. Suppose that a loop acquires a lock, passes
 /// the handle to a task, and acquires again. Each acquire then re-enters, and all of the tasks hold the lock at once.
-/// An async method that returns the handle has the opposite problem: its caller cannot re-enter the lock.
+/// An async method or lambda that returns the handle has the opposite problem: its caller cannot re-enter the lock.
 /// </remarks>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
@@ -31,8 +31,9 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
     private static readonly DiagnosticDescriptor AsyncWrapperRule = new(Rule.Id, Rule.Title,
-        "The caller of this async method gets the handle but cannot re-enter the lock, so a nested call waits for its own "
-        + "lock. Remove async and await, and return the PendingLock of the acquire.",
+        "The caller of this async method or lambda gets the handle but cannot re-enter the lock, so a nested call waits for "
+        + "its own lock. Remove async and await, and return the PendingLock of the acquire. To retry or log, return the task "
+        + "from a method that is not async and whose return type is PendingLock.",
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
     public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics =>
@@ -59,11 +60,11 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         if (!isReentrant)
             return;
         var flow = new HandleFlow(call, context.ContainingSymbol);
-        if (flow.Method is { ReturnType: INamedTypeSymbol task } method && IsAsyncWrapper(method))
+        if (call.EnclosingMethod(context.ContainingSymbol) is { ReturnType: INamedTypeSymbol task } method && IsAsyncWrapper(method))
             flow.AsyncResult = task.TypeArguments[0];
         if (flow.Escapes())
             context.ReportDiagnostic(Diagnostic.Create(isDirect ? Rule : WrapperCallRule, call.Syntax.GetLocation()));
-        else if (flow.IsReturned && !IsReturnedAsPendingLock(flow.Method!))
+        else if (flow.IsReturned && LosesReentry(call, context.ContainingSymbol))
             context.ReportDiagnostic(Diagnostic.Create(AsyncWrapperRule, call.Syntax.GetLocation()));
     }
 
@@ -87,8 +88,27 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
     };
 
     private static bool CanContainHandle(ITypeSymbol type) =>
-        type.AllInterfaces.Prepend(type).Any(each => each.Name is "IDisposable" or "IAsyncDisposable")
-        || type.GetMembers().OfType<IFieldSymbol>().Any(field => field.Type.Name == "ILockHandle");
+        type.IsDisposable() || type.GetMembers().OfType<IFieldSymbol>().Any(field => field.Type.Name == "ILockHandle");
+
+    /// <summary>
+    /// Returns whether the task of the async function around an acquire reaches the caller as a task. Re-entry is kept
+    /// if it becomes a <c>PendingLock</c> on the way.
+    /// </summary>
+    private static bool LosesReentry(IInvocationOperation acquire, ISymbol member)
+    {
+        if (acquire.EnclosingFunction() is not { } function)
+            return !IsReturnedAsPendingLock((IMethodSymbol)member);
+        var reachesCaller = function is ILocalFunctionOperation || function.Parent?.Parent switch
+        {
+            // A method that receives a lambda may keep its results, as Select does. Only one that returns the handle,
+            // such as a retry policy, is known to pass it to the caller.
+            IArgumentOperation { Parent.Type: { } result } => CanContainHandle(result.AwaitedType()),
+            var other => other is IVariableInitializerOperation,
+        };
+        return reachesCaller
+            && !acquire.WholeMember().Any(step => step is IConversionOperation && step.Type.IsPendingLock())
+            && !(member is IMethodSymbol method && IsReturnedAsPendingLock(method));
+    }
 
     /// <summary>
     /// Returns whether a method that returns a <c>PendingLock</c> uses this private async method, as in a decorator.
@@ -100,13 +120,13 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
             && other.SourceNodes<SimpleNameSyntax>().Any(name => name.Identifier.Text == method.Name));
 
     /// <summary>
-    /// Returns whether the call is to a method of the application that returns a <c>PendingLock</c>. Such a wrapper
-    /// counts as reentrant, unless its arguments or its source code show otherwise.
+    /// Returns whether the call is to a method of the application that returns a <c>PendingLock</c>, or the handle of
+    /// a synchronous acquire. Such a wrapper counts as reentrant, unless its arguments or its source code show otherwise.
     /// </summary>
     private static bool CallsReentrantWrapper(IInvocationOperation call)
     {
         var wrapper = call.TargetMethod.OriginalDefinition;
-        if (!wrapper.ReturnType.IsPendingLock() || wrapper.ContainingType.IsPendingLock()
+        if (!(wrapper.ReturnType.IsPendingLock() || IsSynchronousWrapper(wrapper)) || wrapper.ContainingType.IsPendingLock()
             || call.Arguments.Any(argument => argument.Parameter?.Type.Name == "LockRequest" && !IsReentrant(argument.Value)))
         {
             return false;
@@ -117,6 +137,10 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
             return !wrapper.SourceNodes<AssignmentExpressionSyntax>().Any(DisablesReentry);
         return !acquires.All(inner => TriesOnce(inner, call) || DisablesReentry(inner, wrapper));
     }
+
+    private static bool IsSynchronousWrapper(IMethodSymbol method) =>
+        method.ReturnType.Name == "ILockHandle"
+        && method.SourceNodes<InvocationExpressionSyntax>().Any(inner => inner.Expression.GetLastToken().Text is "Acquire" or "TryAcquire");
 
     /// <summary>Returns whether an acquire in a wrapper turns re-entry off, itself or in a variable that it uses.</summary>
     private static bool DisablesReentry(InvocationExpressionSyntax acquire, IMethodSymbol wrapper)

@@ -1,19 +1,17 @@
 using Microsoft.CodeAnalysis;
+using Microsoft.CodeAnalysis.CSharp.Syntax;
 using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
 /// <summary>
 /// A data flow analysis that follows the handle of one acquire through its function, to find out whether the handle
-/// leaves the function.
+/// leaves the function. It also follows the objects and lambdas that contain the handle.
 /// </summary>
 internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
 {
-    private readonly IOperation? function = EnclosingFunction(acquire);
-    private readonly List<ILocalSymbol> followed = [];
-
-    /// <summary>The method or local function that contains the acquire. Null in a lambda or an initializer.</summary>
-    public IMethodSymbol? Method => function is null ? member as IMethodSymbol : (function as ILocalFunctionOperation)?.Symbol;
+    private readonly IOperation? function = acquire.EnclosingFunction();
+    private readonly List<ISymbol> followed = [];
 
     /// <summary>
     /// The result type of an async method that may return the handle. If it is set, a handle that becomes part of the
@@ -24,92 +22,162 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
     public bool IsReturned { get; private set; }
 
     /// <summary>
-    /// Returns whether the handle is stored, captured, returned or passed on, so that other code may use it while the
-    /// acquiring code can still re-enter the lock.
+    /// Returns whether the source code shows that other code uses the handle while the acquiring code can still
+    /// re-enter the lock. A method of unknown purpose that receives the handle does not count.
     /// </summary>
     public bool Escapes() => Escapes(acquire);
 
     private bool Escapes(IOperation value) => value.Parent switch
     {
-        { } parent when PassesOn(parent, value) => Escapes(parent),
+        { } parent when parent.PassesOn(value) => Escapes(parent),
         IVariableInitializerOperation { Parent: IVariableDeclaratorOperation declarator } =>
-            declarator.Parent?.Parent?.Parent is not (IUsingOperation or IUsingDeclarationOperation)
-            && Escapes(declarator.Symbol, declarator),
-        IIsPatternOperation test => DeclaredBy(test.Pattern) is { } local && Escapes(local, test),
-        IAssignmentOperation assignment when assignment.Value == value => assignment.Target switch
+            !declarator.IsInUsing() && Escapes(declarator.Symbol),
+        IIsPatternOperation test => DeclaredBy(test.Pattern) is { } local && Escapes(local),
+        IAssignmentOperation assignment when assignment.Value == value => assignment switch
         {
-            ILocalReferenceOperation target => Escapes(target.Local, assignment),
-            _ => assignment.Target is not IDiscardOperation && !NoteIfReturned(value),
+            { Target: ILocalReferenceOperation target } => Escapes(target.Local),
+            { Parent: IObjectOrCollectionInitializerOperation { Parent: { } creation } } => Escapes(creation),
+            _ => IsNeverDisposed(assignment.Target),
         },
+        IReturnOperation { Kind: OperationKind.Return } => NoteReturn(),
+        IArgumentOperation { Parent: IObjectCreationOperation creation } =>
+            creation.Type?.Name is "Thread" or "Timer" or "Task" || Escapes(creation),
         // Only the method that awaits a PendingLock can re-enter the lock, so a wrapper may pass it on.
-        IArgumentOperation argument when argument.Parameter?.OriginalDefinition.Type.IsPendingLock() == true => false,
-        IReturnOperation when Method is { MethodKind: not MethodKind.PropertyGet } method && method.ReturnType.IsPendingLock() => false,
-        IReturnOperation when NoteIfReturned(value) => false,
-        IArgumentOperation argument => !EndsBeforeTheCallReturns(argument) && !NoteIfReturned(value),
-        // Returning the handle from an async method is safe, because the caller cannot re-enter that method's locks. A
-        // return from a lambda is not reported, because its caller is unknown.
-        IReturnOperation exit => exit.Kind == OperationKind.YieldReturn || function switch
-        {
-            ILocalFunctionOperation local => !local.Symbol.IsAsync,
-            _ => function is null && member is not IMethodSymbol { IsAsync: true },
-        },
-        IMethodReferenceOperation or ITupleOperation or IArrayInitializerOperation or ISymbolInitializerOperation =>
-            !NoteIfReturned(value),
+        IArgumentOperation { Parent: IInvocationOperation call } => !value.Type.IsPendingLock() && EscapesThrough(call),
+        IMethodReferenceOperation or IDelegateCreationOperation or ITupleOperation or IArrayInitializerOperation
+            or IArrayCreationOperation => Escapes(value.Parent),
         _ => false,
     };
 
-    private bool Escapes(ILocalSymbol local, IOperation origin)
+    private bool Escapes(ILocalSymbol local)
     {
         if (followed.Any(local.Is))
             return false;
         followed.Add(local);
-        var uses = Ancestors(origin).Last().Descendants().OfType<ILocalReferenceOperation>()
-            .Where(use => use.Local.Is(local)).ToList();
-        var own = uses.Where(use => EnclosingFunction(use) == function).ToList();
-        if (own.Any(use => AlwaysDisposes(use, local, origin)))
+        var uses = acquire.UsesOf(local).ToList();
+        if (uses.Any(use => use.EnclosingFunction() == function && AlwaysDisposes(use, local)))
             return false;
-        var isCaptured = uses.Except(own).Any(use => !NoteIfReturned(use));
-        return isCaptured || own.Any(Escapes);
+        return uses.Any(EscapesFromUse);
     }
 
-    /// <summary>Returns whether the use is in a return statement, or creates an object of the result type.</summary>
-    private bool NoteIfReturned(IOperation use)
+    /// <summary>A use inside a lambda or a local function escapes if that function does.</summary>
+    private bool EscapesFromUse(IOperation use) => use.EnclosingFunction() switch
     {
-        var isReturned = AsyncResult is not null && Ancestors(use).Any(step => EnclosingFunction(step) == function
-            && (step is IReturnOperation || (step is IObjectCreationOperation { Type: INamedTypeSymbol type }
-                && type.SelfAndBaseTypes().Concat(type.AllInterfaces).Any(AsyncResult.Is))));
-        IsReturned |= isReturned;
-        return isReturned;
+        var inner when inner == function => Escapes(use),
+        IAnonymousFunctionOperation lambda => EscapesFromUse(lambda),
+        ILocalFunctionOperation local when !followed.Any(local.Symbol.Is) => EscapesFromCalls(local.Symbol),
+        _ => false,
+    };
+
+    private bool EscapesFromCalls(IMethodSymbol local)
+    {
+        followed.Add(local);
+        return acquire.WholeMember().Any(use => use switch
+        {
+            IInvocationOperation call when call.TargetMethod.Is(local) =>
+                call.EnclosingFunction() == function ? EscapesThrough(call) : EscapesFromUse(call),
+            _ => use is IMethodReferenceOperation reference && reference.Method.Is(local) && EscapesFromUse(use),
+        });
+    }
+
+    /// <summary>Returns whether a call that receives the handle hands it to code that runs beside this function.</summary>
+    private bool EscapesThrough(IInvocationOperation call)
+    {
+        var method = call.TargetMethod;
+        if (IsWorkQueue(method))
+            return true;
+        if (method.ReturnType.IsTask() || method.IsAsync)
+            return !IsWaitedFor(call) || (IsResult(method.ReturnType.AwaitedType()) && Escapes(call));
+        if (method.Name is "Add" or "TryAdd" or "Push" or "Enqueue" && call.Instance is { } collection)
+            return IsNeverDisposed(collection);
+        return IsResult(method.ReturnType) && Escapes(call);
+    }
+
+    private bool IsResult(ITypeSymbol type) =>
+        type is INamedTypeSymbol named && named.SelfAndBaseTypes().Concat(named.AllInterfaces).Any(AsyncResult.Is);
+
+    private static bool IsWorkQueue(IMethodSymbol method) =>
+        method.ContainingType.Name is "ChannelWriter" or "BlockingCollection" or "ThreadPool" or "DataflowBlock";
+
+    /// <summary>Returns whether this function waits for a task, before a loop can repeat the acquire.</summary>
+    private bool IsWaitedFor(IOperation task)
+    {
+        var steps = task.Ancestors().TakeWhile(step => step is not IBlockOperation).ToList();
+        if (steps.Any(IsWait))
+            return true;
+        var loop = acquire.Ancestors().OfType<ILoopOperation>().FirstOrDefault();
+        return steps.Select(VariableThatKeeps).OfType<ILocalSymbol>().SelectMany(acquire.UsesOf)
+            .Any(use => use.Ancestors().Any(IsWait) && (loop is null || use.Ancestors().Contains(loop)));
+
+        static bool IsWait(IOperation step) => step is IAwaitOperation
+            or IInvocationOperation { TargetMethod.Name: "Wait" or "WaitAll" or "GetResult" }
+            or IPropertyReferenceOperation { Property.Name: "Result" };
+
+        static ILocalSymbol? VariableThatKeeps(IOperation step) => step switch
+        {
+            IVariableDeclaratorOperation declarator => declarator.Symbol,
+            IAssignmentOperation { Target: ILocalReferenceOperation target } => target.Local,
+            IInvocationOperation { TargetMethod.Name: "Add", Instance: ILocalReferenceOperation list } => list.Local,
+            _ => null,
+        };
+    }
+
+    /// <summary>
+    /// Returns whether the handle is stored where nothing can dispose it in time: in a local collection or a private
+    /// member that is not passed on, and whose class has no code that cleans up.
+    /// </summary>
+    private bool IsNeverDisposed(IOperation store)
+    {
+        ISymbol? variable = store switch
+        {
+            IPropertyReferenceOperation { Property.IsIndexer: true, Instance: IMemberReferenceOperation map } => map.Member,
+            IMemberReferenceOperation reference => reference.Member,
+            _ => (store as ILocalReferenceOperation)?.Local,
+        };
+        if (variable is not (ILocalSymbol or { DeclaredAccessibility: Accessibility.Private }))
+            return false;
+        var cleansUp = acquire.WholeMember()
+            .Any(step => step is ITryOperation { Finally: not null } or IUsingOperation or IUsingDeclarationOperation);
+        return !cleansUp && !member.ContainingType.SourceNodes<IdentifierNameSyntax>().Any(name =>
+            name.Identifier.Text is "Dispose" or "DisposeAsync"
+            || (name.Identifier.Text == variable.Name && name.Parent is ArgumentSyntax or ReturnStatementSyntax
+                or ArrowExpressionClauseSyntax or UsingStatementSyntax or EqualsValueClauseSyntax));
+    }
+
+    /// <summary>
+    /// Records that the function returns the handle, which never counts as escaping. The caller of a synchronous
+    /// method takes the place of the acquiring code, and the caller of an async one cannot re-enter the lock.
+    /// </summary>
+    private bool NoteReturn()
+    {
+        IsReturned |= AsyncResult is not null;
+        return false;
     }
 
     /// <summary>
     /// Returns whether this use of the variable disposes the handle on every path. A conditional dispose, as in a catch
     /// block, does not count, because the handle can still escape on the other path.
     /// </summary>
-    private static bool AlwaysDisposes(IOperation use, ILocalSymbol local, IOperation origin)
+    private bool AlwaysDisposes(IOperation use, ILocalSymbol local)
     {
-        while (use.Parent is { } parent && PassesOn(parent, use))
+        while (use.Parent is { } parent && parent.PassesOn(use))
             use = parent;
         var disposes = use.Parent switch
         {
             IUsingOperation => true,
-            IVariableInitializerOperation initializer =>
-                initializer.Parent?.Parent?.Parent?.Parent is IUsingOperation or IUsingDeclarationOperation,
-            IConditionalAccessOperation access => IsDispose(access.WhenNotNull),
-            var parent => IsDispose(parent),
+            IVariableInitializerOperation { Parent: IVariableDeclaratorOperation declarator } => declarator.IsInUsing(),
+            IConditionalAccessOperation access => access.WhenNotNull.IsDispose(),
+            var parent => parent.IsDispose(),
         };
         if (!disposes)
             return false;
-        var isInFinally = Ancestors(use).Any(block => block.Parent is ITryOperation attempt && attempt.Finally == block);
-        return isInFinally || !Ancestors(use).Except(Ancestors(origin)).Any(step => step switch
+        var isInFinally = use.Ancestors().Any(block => block.Parent is ITryOperation attempt && attempt.Finally == block);
+        return isInFinally || !use.Ancestors().Except(acquire.Ancestors()).Any(step => step switch
         {
             IConditionalOperation choice => !IsNullTest(choice.Condition, local),
             _ => step is ICatchClauseOperation or ISwitchOperation,
         });
     }
-
-    private static bool IsDispose(IOperation? operation) =>
-        operation is IInvocationOperation { TargetMethod.Name: "Dispose" or "DisposeAsync" };
 
     private static bool IsNullTest(IOperation condition, ILocalSymbol local) => condition switch
     {
@@ -120,33 +188,6 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         _ => condition is ILocalReferenceOperation reference && reference.Local.Is(local),
     };
 
-    /// <summary>
-    /// Returns whether the parent operation, such as an await or a cast, still evaluates to the same handle or pending
-    /// acquire.
-    /// </summary>
-    private static bool PassesOn(IOperation parent, IOperation value) => parent switch
-    {
-        IAwaitOperation or IConversionOperation or ICoalesceOperation or IConditionalOperation => true,
-        IArgumentOperation { Parent: IInvocationOperation call } => call.TargetMethod.Name == "ConfigureAwait",
-        // AsTask() is left out on purpose. Code that awaits that task cannot re-enter the lock, so its handle may
-        // safely leave the method.
-        IInvocationOperation call => call.TargetMethod.Name is "ConfigureAwait" or "GetAwaiter" or "GetResult"
-            && (call.Instance == value || value is IArgumentOperation),
-        _ => false,
-    };
-
-    /// <summary>
-    /// Returns whether the method that receives the handle is assumed not to keep it. This holds for an awaited call,
-    /// unless the parameter is generic, which suggests a container such as a channel.
-    /// </summary>
-    private static bool EndsBeforeTheCallReturns(IArgumentOperation argument)
-    {
-        var call = argument.Parent;
-        if (call?.Parent is IInvocationOperation { TargetMethod.Name: "ConfigureAwait" } configured)
-            call = configured;
-        return call?.Parent is IAwaitOperation && argument.Parameter?.OriginalDefinition.Type is not ITypeParameterSymbol;
-    }
-
     private static ILocalSymbol? DeclaredBy(IPatternOperation pattern) => pattern switch
     {
         INegatedPatternOperation negated => DeclaredBy(negated.Pattern),
@@ -154,16 +195,4 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         IDeclarationPatternOperation declaration => declaration.DeclaredSymbol as ILocalSymbol,
         _ => null,
     };
-
-    /// <summary>
-    /// Returns the innermost lambda or local function around the operation, or null if there is none.
-    /// </summary>
-    private static IOperation? EnclosingFunction(IOperation operation) =>
-        Ancestors(operation).FirstOrDefault(ancestor => ancestor is IAnonymousFunctionOperation or ILocalFunctionOperation);
-
-    private static IEnumerable<IOperation> Ancestors(IOperation operation)
-    {
-        for (var ancestor = operation.Parent; ancestor is not null; ancestor = ancestor.Parent)
-            yield return ancestor;
-    }
 }

@@ -10,6 +10,15 @@ internal static class Symbols
 
     public static bool IsPendingLock(this ITypeSymbol? type) => type is { Name: "PendingLock", ContainingNamespace.Name: "Pawl" };
 
+    public static bool IsTask(this ITypeSymbol type) => type.Name is "Task" or "ValueTask";
+
+    /// <summary>Returns the result type of a task or a <c>PendingLock</c>, and any other type as it is.</summary>
+    public static ITypeSymbol AwaitedType(this ITypeSymbol type) =>
+        type is INamedTypeSymbol { Arity: 1 } awaitable && (type.IsTask() || type.IsPendingLock()) ? awaitable.TypeArguments[0] : type;
+
+    public static bool IsDisposable(this ITypeSymbol type) =>
+        !type.IsTask() && type.AllInterfaces.Prepend(type).Any(each => each.Name is "IDisposable" or "IAsyncDisposable");
+
     /// <summary>Returns the syntax nodes of a declaration. A symbol from a compiled assembly has none.</summary>
     public static IEnumerable<T> SourceNodes<T>(this ISymbol symbol) =>
         symbol.DeclaringSyntaxReferences.SelectMany(reference => reference.GetSyntax().DescendantNodes()).OfType<T>();

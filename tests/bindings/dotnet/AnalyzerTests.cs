@@ -7,8 +7,10 @@ using Microsoft.CodeAnalysis.Diagnostics;
 public sealed class AnalyzerTests
 {
     private const string Usings = """
-        using System; using System.Collections.Generic; using System.Threading.Channels; using System.Threading.Tasks;
-        using Microsoft.AspNetCore.Mvc; using Pawl; using Pawl.AspNetCore;
+        using System; using System.Collections.Generic; using System.Linq;
+        using System.Threading; using System.Threading.Channels; using System.Threading.Tasks;
+        using Medallion.Threading; using Microsoft.AspNetCore.Http; using Microsoft.AspNetCore.Mvc;
+        using Microsoft.Extensions.Diagnostics.HealthChecks; using Pawl; using Pawl.AspNetCore;
         """;
 
     private static readonly MetadataReference[] References =
@@ -33,11 +35,22 @@ public sealed class AnalyzerTests
 
     private static Task<IReadOnlyList<Diagnostic>> AnalyzeLoopAsync(string body) => AnalyzeAsync($$"""
         interface IService { PendingLock<ILockHandle> AcquireAsync(string key); }
-        record Handle(ILockHandle Inner) { public string Owner { get; init; } }
+        record Handle(ILockHandle Inner) : IDisposable { public string Owner { get; init; } public void Dispose() => Inner.Dispose(); }
         record Releaser(Action release) : IDisposable { public void Dispose() => release(); }
+
+        #nullable enable
+        interface IAnnotatedService
+        {
+            PendingLock<ILockHandle?> AcquireAsync(string key);
+            PendingLock<ILockHandle> RequireAsync(string key);
+            Task<Handle?> AcquireOwnAsync(string key);
+            Task<IAsyncDisposable?> TryAcquireAsync(string key);
+        }
+        #nullable disable
 
         record Service(ILockProvider locks)
         {
+            public ILockHandle Enter(string key) => locks.Acquire(key);
             public PendingLock<ILockHandle> AcquireAsync(string key, TimeSpan wait = default) => locks.TryAcquireAsync(new(key), wait);
             public PendingLock<ILockHandle> AlwaysWait(string key, TimeSpan wait) => locks.TryAcquireAsync(key, wait + TimeSpan.FromSeconds(1));
             public PendingLock<ILockHandle> Forward(LockRequest request) => locks.AcquireAsync(request);
@@ -54,10 +67,17 @@ public sealed class AnalyzerTests
             async Task<ILockHandle> ObserveAsync(PendingLock<ILockHandle> pending) => await pending;
         }
 
-        record Worker(Service service, IService hidden)
+        record Worker(Service service, IService hidden, IAnnotatedService annotated, IDistributedLockProvider provider, HttpContext http)
         {
             static readonly LockRequest Plain = new("k"), Exclusive = new("k") { Reentrant = false };
+            static readonly TimeSpan Wait = TimeSpan.FromSeconds(1);
             ILockHandle field;
+            int counter;
+            List<Task> tasks;
+            void Step() { }
+            void Release(IEnumerable<ILockHandle> handles) { }
+            Task Work(CancellationToken ct = default) => Task.CompletedTask;
+            ValueTask<T> Retry<T>(Func<CancellationToken, ValueTask<T>> attempt) => attempt(default);
             Task WorkAsync(ILockHandle handle) => Task.CompletedTask;
 
             async Task Run(ILockProvider locks, LockRequest unknown, Channel<ILockHandle> channel, string name)
@@ -132,76 +152,182 @@ public sealed class AnalyzerTests
         Assert.Equal(warns ? ["PAWL005"] : [], problems.Select(problem => problem.Id));
     }
 
-    [Theory]
-    [InlineData("var h = await locks.AcquireAsync(name); _ = Task.Run(async () => { await using (h) await Task.Yield(); });")]
-    [InlineData("var h = await locks.AcquireAsync(Plain).ConfigureAwait(false); _ = WorkAsync(h);")]
-    [InlineData("var h = locks.Acquire(new(name)); _ = Task.Delay(1).ContinueWith(_ => h.Dispose());")]
-    [InlineData("_ = WorkAsync(await locks.AcquireAsync(new LockRequest(name) { Reentrant = true }));")]
-    [InlineData("if (await locks.TryAcquireAsync(name, TimeSpan.FromSeconds(1)) is { } h) _ = WorkAsync(h);")]
-    [InlineData("var h = await locks.AcquireAsync(name); if (name is null) { h.Dispose(); continue; } _ = WorkAsync(h);")]
-    [InlineData("var h = await locks.AcquireAsync(name); try { _ = WorkAsync(h); } catch { h.Dispose(); }")]
-    [InlineData("var h = await locks.AcquireAsync(name); await channel.Writer.WriteAsync(h);")]
-    [InlineData("var request = new LockRequest(name); ILockHandle h; h = locks.Acquire(request); var alias = h; field = alias;")]
-    [InlineData("var pending = locks.AcquireAsync(name); new List<(int, ILockHandle)>().Add((1, await pending));")]
-    [InlineData("var h = await locks.AcquireAsync(name); _ = Task.Run(h.Dispose);")]
-    [InlineData("Task Start() { var h = locks.Acquire(name); return WorkAsync(h); }")]
-    [InlineData("IDisposable Enter() => locks.Acquire(name);")]
-    [InlineData("var h = await service.AcquireAsync(name, TimeSpan.FromSeconds(1)); _ = Task.Run(() => h.Dispose());")]
-    [InlineData("_ = WorkAsync(await service.AlwaysWait(name, TimeSpan.Zero));")]
-    [InlineData("_ = WorkAsync(await service.Forward(name));")]
-    [InlineData("_ = WorkAsync(await service.Converted(name));")]
-    [InlineData("_ = WorkAsync(await hidden.AcquireAsync(name).ConfigureAwait(false));")]
-    [InlineData("_ = WorkAsync(await service.Either(false));")]
-    [InlineData("_ = WorkAsync(await service.Order(name));")]
-    [InlineData("async Task<IDisposable> Open() { var h = await locks.AcquireAsync(name); _ = Task.Run(() => h.Dispose()); return null; }")]
-    public async Task AHandleThatLeavesItsMethodIsAWarning(string body)
-    {
-        var problem = Assert.Single(await AnalyzeLoopAsync(body));
-        Assert.Equal(("PAWL003", DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
-        Assert.Contains("Reentrant = false", problem.GetMessage());
-    }
+    public enum Form { Right, Escapes, LosesReentry, Unchecked }
 
-    [Theory]
-    [InlineData("await using var h = await locks.AcquireAsync(name); await Task.Run(() => WorkAsync(h));")]
-    [InlineData("using (var h = locks.Acquire(name)) WorkAsync(h).Wait();")]
-    [InlineData("await using (await locks.AcquireAsync(name)) await Task.Yield();")]
-    [InlineData("var h = await locks.AcquireAsync(name); await using (h.ConfigureAwait(false)) new Fence(h);")]
-    [InlineData("var h = await locks.AcquireAsync(name); await using var _ = h.ConfigureAwait(false); new Fence(h);")]
-    [InlineData("ILockHandle h = null; try { h = locks.Acquire(name); new Fence(h); } finally { h?.Dispose(); }")]
-    [InlineData("var h = locks.TryAcquire(name, TimeSpan.FromSeconds(1)); if (h != null) using (h) new Fence(h);")]
-    [InlineData("var h = await locks.AcquireAsync(name); new Fence(h); await h.DisposeAsync();")]
-    [InlineData("await WorkAsync(await locks.AcquireAsync(name));")]
-    [InlineData("_ = WorkAsync(await locks.AcquireAsync(new(name) { Reentrant = false }));")]
-    [InlineData("_ = WorkAsync(await locks.AcquireAsync(Exclusive));")]
-    [InlineData("_ = WorkAsync(await locks.AcquireAsync(new(name) { Limit = 3 }));")]
-    [InlineData("_ = WorkAsync(await locks.AcquireAsync(unknown));")]
-    [InlineData("if (await locks.TryAcquireAsync(name) is { } h) _ = WorkAsync(h);")]
-    [InlineData("field = await locks.AcquireAsync(name).AsTask();")]
-    [InlineData("async Task<ILockHandle> Enter() => await locks.AcquireAsync(Exclusive);")]
-    [InlineData("async Task<ILockHandle> Enter(LockOwner owner) => await locks.AcquireAsync(new(name) { Owner = owner });")]
-    [InlineData("async Task<IDisposable> Read() { using var h = await locks.AcquireAsync(name); return null; }")]
-    [InlineData("PendingLock<ILockHandle> Enter() { var pending = locks.AcquireAsync(name); return pending.ConfigureAwait(false); }")]
-    [InlineData("await using var h = await hidden.AcquireAsync(name); await WorkAsync(h);")]
-    [InlineData("_ = WorkAsync(await hidden.AcquireAsync(name).AsTask());")]
-    [InlineData("_ = WorkAsync(await service.AcquireAsync(name));")]
-    [InlineData("_ = WorkAsync(await service.AcquireAsync(name, TimeSpan.Zero));")]
-    [InlineData("_ = WorkAsync(await service.Forward(Exclusive));")]
-    [InlineData("_ = WorkAsync(await service.Alone(name));")]
-    [InlineData("_ = WorkAsync(await service.Once(name));")]
-    [InlineData("_ = WorkAsync(await service.FromField());")]
-    public async Task AHandleThatStaysOrDoesNotLendIsAccepted(string body) => Assert.Empty(await AnalyzeLoopAsync(body));
-
-    [Theory]
-    [InlineData("async Task<ILockHandle> Enter() => await locks.AcquireAsync(name);")]
-    [InlineData("async ValueTask<IAsyncDisposable> Enter() { var h = await hidden.AcquireAsync(name); return h; }")]
-    [InlineData("async Task<Handle> Enter() => await locks.AcquireAsync(name) is { } h ? new Handle(h) { Owner = name } : null;")]
-    [InlineData("async Task<Releaser> Enter() { var h = await locks.AcquireAsync(name); return new(() => h.Dispose()); }")]
-    [InlineData("async Task<(bool, ILockHandle)> Enter() => (true, await locks.AcquireAsync(name));")]
-    [InlineData("async Task<Handle> Enter() { var own = new Handle(await locks.AcquireAsync(name)); return own; }")]
-    public async Task AnAsyncWrapperIsAdvisedToReturnThePendingLock(string body)
+    /// <summary>Right and wrong ways to use a handle. Each is the body of a loop in AnalyzeLoopAsync.</summary>
+    public static readonly TheoryData<Form, string> Forms = new()
     {
-        var problem = Assert.Single(await AnalyzeLoopAsync(body));
-        Assert.Equal(("PAWL003", DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
-        Assert.Matches("waits for its own lock.*return the PendingLock", problem.GetMessage());
+        // The handle stays in its method, or its lock does not re-enter.
+        { Form.Right, "await using var h = await locks.AcquireAsync(name); await Task.Run(() => WorkAsync(h));" },
+        { Form.Right, "using (var h = locks.Acquire(name)) WorkAsync(h).Wait();" },
+        { Form.Right, "await using (await locks.AcquireAsync(name)) await Task.Yield();" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); await using (h.ConfigureAwait(false)) new Fence(h);" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); await using var _ = h.ConfigureAwait(false); new Fence(h);" },
+        { Form.Right, "ILockHandle h = null; try { h = locks.Acquire(name); new Fence(h); } finally { h?.Dispose(); }" },
+        { Form.Right, "var h = locks.TryAcquire(name, TimeSpan.FromSeconds(1)); if (h != null) using (h) new Fence(h);" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); new Fence(h); await h.DisposeAsync();" },
+        { Form.Right, "await WorkAsync(await locks.AcquireAsync(name));" },
+        { Form.Right, "_ = WorkAsync(await locks.AcquireAsync(new(name) { Reentrant = false }));" },
+        { Form.Right, "_ = WorkAsync(await locks.AcquireAsync(Exclusive));" },
+        { Form.Right, "_ = WorkAsync(await locks.AcquireAsync(new(name) { Limit = 3 }));" },
+        { Form.Right, "_ = WorkAsync(await locks.AcquireAsync(unknown));" },
+        { Form.Right, "if (await locks.TryAcquireAsync(name) is { } h) _ = WorkAsync(h);" },
+        { Form.Right, "field = await locks.AcquireAsync(name).AsTask();" },
+        { Form.Right, "async Task<ILockHandle> Enter() => await locks.AcquireAsync(Exclusive);" },
+        { Form.Right, "async Task<ILockHandle> Enter(LockOwner owner) => await locks.AcquireAsync(new(name) { Owner = owner });" },
+        { Form.Right, "async Task<IDisposable> Read() { using var h = await locks.AcquireAsync(name); return null; }" },
+        { Form.Right, "PendingLock<ILockHandle> Enter() { var pending = locks.AcquireAsync(name); return pending.ConfigureAwait(false); }" },
+        { Form.Right, "await using var h = await hidden.AcquireAsync(name); await WorkAsync(h);" },
+        { Form.Right, "_ = WorkAsync(await hidden.AcquireAsync(name).AsTask());" },
+        { Form.Right, "_ = WorkAsync(await service.AcquireAsync(name));" },
+        { Form.Right, "_ = WorkAsync(await service.AcquireAsync(name, TimeSpan.Zero));" },
+        { Form.Right, "_ = WorkAsync(await service.Forward(Exclusive));" },
+        { Form.Right, "_ = WorkAsync(await service.Alone(name));" },
+        { Form.Right, "_ = WorkAsync(await service.Once(name));" },
+        { Form.Right, "_ = WorkAsync(await service.FromField());" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); await Task.Run(() => { using (h) Step(); });" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); var task = WorkAsync(h); Step(); await task;" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); await Task.WhenAll(WorkAsync(h), WorkAsync(h));" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); WorkAsync(h).GetAwaiter().GetResult();" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); async Task Finish() { await using (h) await Work(); } await Finish();" },
+        { Form.Right, "using var own = new Handle(await locks.AcquireAsync(name)); await Work();" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); using var own = new Releaser(() => h.Dispose()); await Work();" },
+        { Form.Right, "IDisposable Enter() => locks.Acquire(name); using (Enter()) Step();" },
+
+        // Other code disposes the handle.
+        { Form.Right, "var all = new List<ILockHandle>(); try { all.Add(await locks.AcquireAsync(name)); await Work(); } finally { foreach (var h in all) h.Dispose(); }" },
+        { Form.Right, "var all = new Stack<ILockHandle>(); try { var h = await locks.AcquireAsync(name); all.Push(h); await Work(); } finally { Release(all); }" },
+        { Form.Right, "var all = new ILockHandle[1]; try { all[0] = await locks.AcquireAsync(name); await Work(); } finally { all[0]?.Dispose(); }" },
+        { Form.Right, "try { field = await locks.AcquireAsync(name); await Work(); } finally { await field.DisposeAsync(); }" },
+        { Form.Right, "async Task Start() => field = await locks.AcquireAsync(name); async Task Stop() => await field.DisposeAsync();" },
+        { Form.Right, "async Task<List<ILockHandle>> Enter() { var all = new List<ILockHandle>(); all.Add(await locks.AcquireAsync(name)); return all; }" },
+        { Form.Right, "http.Response.RegisterForDisposeAsync(await locks.AcquireAsync(name)); await Work();" },
+        { Form.Right, "var h = locks.Acquire(name); http.Response.RegisterForDispose(h); Step();" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); http.Response.OnCompleted(() => h.DisposeAsync().AsTask());" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); http.RequestAborted.Register(h.Dispose);" },
+        { Form.Right, "http.Items[name] = await locks.AcquireAsync(name);" },
+
+        // Work runs under the handle while the loop re-enters the lock.
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); _ = Task.Run(async () => { await using (h) await Task.Yield(); });" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(Plain).ConfigureAwait(false); _ = WorkAsync(h);" },
+        { Form.Escapes, "var h = locks.Acquire(new(name)); _ = Task.Delay(1).ContinueWith(_ => h.Dispose());" },
+        { Form.Escapes, "_ = WorkAsync(await locks.AcquireAsync(new LockRequest(name) { Reentrant = true }));" },
+        { Form.Escapes, "if (await locks.TryAcquireAsync(name, TimeSpan.FromSeconds(1)) is { } h) _ = WorkAsync(h);" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); if (name is null) { h.Dispose(); continue; } _ = WorkAsync(h);" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); try { _ = WorkAsync(h); } catch { h.Dispose(); }" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); await channel.Writer.WriteAsync(h);" },
+        { Form.Escapes, "var request = new LockRequest(name); ILockHandle h; h = locks.Acquire(request); var alias = h; field = alias;" },
+        { Form.Escapes, "var pending = locks.AcquireAsync(name); var list = new List<(int, ILockHandle)>(); list.Add((1, await pending));" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); _ = Task.Run(h.Dispose);" },
+        { Form.Escapes, "Task Start() { var h = locks.Acquire(name); return WorkAsync(h); }" },
+        { Form.Escapes, "var h = await service.AcquireAsync(name, Wait); if (h != null) _ = Task.Run(() => h.Dispose());" },
+        { Form.Escapes, "_ = WorkAsync(await service.AlwaysWait(name, TimeSpan.Zero));" },
+        { Form.Escapes, "_ = WorkAsync(await service.Forward(name));" },
+        { Form.Escapes, "_ = WorkAsync(await service.Converted(name));" },
+        { Form.Escapes, "_ = WorkAsync(await hidden.AcquireAsync(name).ConfigureAwait(false));" },
+        { Form.Escapes, "_ = WorkAsync(await service.Either(false));" },
+        { Form.Escapes, "_ = WorkAsync(await service.Order(name));" },
+        { Form.Escapes, "async Task<IDisposable> Open() { var h = await locks.AcquireAsync(name); _ = Task.Run(() => h.Dispose()); return null; }" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); new Thread(() => h.Dispose()).Start();" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); ThreadPool.QueueUserWorkItem(_ => h.Dispose());" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); async Task Finish() { await using (h) await Work(); } _ = Finish();" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); tasks.Add(Task.Run(() => h.Dispose()));" },
+        { Form.Escapes, "var own = new Handle(await locks.AcquireAsync(name)); _ = Task.Run(own.Dispose);" },
+        { Form.Escapes, "_ = WorkAsync(service.Enter(name));" },
+
+        // The caller gets the handle from an async function.
+        { Form.LosesReentry, "async Task<ILockHandle> Enter() => await locks.AcquireAsync(name);" },
+        { Form.LosesReentry, "async ValueTask<IAsyncDisposable> Enter() { var h = await hidden.AcquireAsync(name); return h; }" },
+        { Form.LosesReentry, "async Task<Handle> Enter() => await locks.AcquireAsync(name) is { } h ? new Handle(h) { Owner = name } : null;" },
+        { Form.LosesReentry, "async Task<Releaser> Enter() { var h = await locks.AcquireAsync(name); return new(() => h.Dispose()); }" },
+        { Form.LosesReentry, "async Task<(bool, ILockHandle)> Enter() => (true, await locks.AcquireAsync(name));" },
+        { Form.LosesReentry, "async Task<Handle> Enter() { var own = new Handle(await locks.AcquireAsync(name)); return own; }" },
+        { Form.LosesReentry, "await using var h = await Retry(async _ => await locks.AcquireAsync(name)); await Work();" },
+        { Form.LosesReentry, "await using var h = await Retry(async _ => { var inner = await locks.AcquireAsync(name); Step(); return inner; });" },
+        { Form.LosesReentry, "await using var h = await Retry(async _ => await service.AcquireAsync(name, Wait)); if (h != null) await Work();" },
+        { Form.LosesReentry, "await using var h = await Task.Run(async () => await locks.AcquireAsync(name));" },
+        { Form.LosesReentry, "async Task<ILockHandle> Enter() => await Retry(async _ => await locks.TryAcquireAsync(name, Wait));" },
+        { Form.LosesReentry, "Func<Task<ILockHandle>> enter = async () => await locks.AcquireAsync(name); await using var h = await enter();" },
+
+        // The task becomes a PendingLock, or nothing needs re-entry.
+        { Form.Right, "PendingLock<ILockHandle> Enter() => Retry(async _ => await locks.AcquireAsync(name));" },
+        { Form.Right, "PendingLock<ILockHandle> pending = Retry(async _ => await locks.AcquireAsync(name)); await using var h = await pending;" },
+        { Form.Right, "PendingLock<ILockHandle> Enter() { return Logged(); async Task<ILockHandle> Logged() => await locks.AcquireAsync(name); }" },
+        { Form.Right, "await Retry(async _ => { await using var h = await locks.AcquireAsync(name); await Work(); return 1; });" },
+        { Form.Right, "await using var h = await Retry(async _ => await locks.AcquireAsync(Exclusive));" },
+        { Form.Right, "var all = await Task.WhenAll(name.Split().Select(async each => await locks.AcquireAsync(each)));" },
+        { Form.Right, "Func<Task> attempt = async () => await locks.AcquireAsync(name);" },
+
+        // The work also runs when the lock is busy.
+        { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name); await Work();" },
+        { Form.Unchecked, "await using var _ = await locks.TryAcquireAsync(name, Wait).ConfigureAwait(false); await Work();" },
+        { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name).AsTask(); await Work();" },
+        { Form.Unchecked, "await using var h = (await locks.TryAcquireAsync(name))!; await Work();" },
+        { Form.Unchecked, "await using (await locks.TryAcquireAsync(name, Wait)) await Work();" },
+        { Form.Unchecked, "await using (var h = await locks.TryAcquireAsync(name)) { await Work(); }" },
+        { Form.Unchecked, "var h = await locks.TryAcquireAsync(name); await using (h) await Work();" },
+        { Form.Unchecked, "var pending = locks.TryAcquireAsync(name); await using var h = await pending; await Work();" },
+        { Form.Unchecked, "ILockHandle h = null; try { h = await locks.TryAcquireAsync(name); } catch (LockStoreException) { } await Work(); h?.Dispose();" },
+        { Form.Unchecked, "var h = await locks.TryAcquireAsync(name); try { await Work(); } finally { h?.Dispose(); }" },
+        { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name); await Work(h?.LostToken ?? default);" },
+        { Form.Unchecked, "await locks.TryAcquireAsync(name); await Work();" },
+        { Form.Unchecked, "_ = await locks.TryAcquireAsync(name); await Work();" },
+        { Form.Unchecked, "using var h = locks.TryAcquire(name); Step();" },
+        { Form.Unchecked, "using (locks.TryAcquire(name, Wait)) counter++;" },
+        { Form.Unchecked, "using var h = locks.TryAcquireAsync(name).GetAwaiter().GetResult(); Step();" },
+        { Form.Unchecked, "await using var h = await Retry(async _ => await locks.TryAcquireAsync(name)); await Work();" },
+        { Form.Unchecked, "await using var h = await service.AcquireAsync(name, Wait); await Work();" },
+        { Form.Unchecked, "await using var h = await annotated.AcquireAsync(name); await Work();" },
+        { Form.Unchecked, "using var h = await annotated.AcquireOwnAsync(name); await Work();" },
+        { Form.Unchecked, "await using var h = await annotated.TryAcquireAsync(name); await Work();" },
+        { Form.Unchecked, "async Task<IDisposable?> Enter() => await locks.TryAcquireAsync(name); using var h = await Enter(); await Work();" },
+        { Form.Unchecked, "await using var h = await provider.TryAcquireLockAsync(name); await Work();" },
+        { Form.Unchecked, "await using (await provider.CreateLock(name).TryAcquireAsync(Wait)) await Work();" },
+        { Form.Unchecked, "using var h = provider.CreateLock(name).TryAcquire(); Step();" },
+        { Form.Unchecked, "await using var h = await ((IDistributedSemaphore)provider).TryAcquireAsync(); await Work();" },
+        { Form.Unchecked, "await using var h = await ((IDistributedReaderWriterLock)provider).TryAcquireWriteLockAsync(); await Work();" },
+
+        // The handle is checked or may be, or no work depends on it.
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name); if (h is null) continue; await Work();" },
+        { Form.Right, "await using (var h = await locks.TryAcquireAsync(name)) { if (h != null) await Work(); }" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name) ?? throw new TimeoutException(); await Work();" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name) ?? await locks.AcquireAsync(name); await Work();" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name); ArgumentNullException.ThrowIfNull(h); await Work();" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name); if (h?.IsHeld == true) await Work();" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name); await Work(h!.LostToken);" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name); await WorkAsync(h);" },
+        { Form.Right, "if (await locks.TryAcquireAsync(name) is not { } h) continue; await using (h) await Work();" },
+        { Form.Right, "ILockHandle h; while ((h = await locks.TryAcquireAsync(name)) is null) Step(); await using (h) await Work();" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name, Timeout.InfiniteTimeSpan); await Work();" },
+        { Form.Right, "await using (await locks.TryAcquireAsync(name, Wait)) { } await Work();" },
+        { Form.Right, "async Task<HealthCheckResult> Check() { await using var probe = await locks.TryAcquireAsync(name); return HealthCheckResult.Healthy(); }" },
+        { Form.Right, "Func<Task> attempt = async () => await locks.TryAcquireAsync(name); Step();" },
+        { Form.Right, "await using var h = await annotated.RequireAsync(name); await Work();" },
+        { Form.Right, "async Task<IDisposable?> Enter() => await locks.TryAcquireAsync(name) ?? throw new TimeoutException(); using var h = await Enter(); await Work();" },
+        { Form.Right, "ILockHandle? Enter() => name is null ? null : locks.Acquire(name); using var h = Enter(); Step();" },
+        { Form.Right, "using var old = Interlocked.Exchange<ILockHandle?>(ref field, null); Step();" },
+        { Form.Right, "await using var h = await provider.AcquireLockAsync(name); await Work();" },
+        { Form.Right, "await using var h = await provider.TryAcquireLockAsync(name); if (h != null) await Work();" },
+        { Form.Right, "await locks.TryRunAsync(name, Work); Step();" },
+    };
+
+    [Theory, MemberData(nameof(Forms))]
+    public async Task OnlyWrongFormsAreWarnings(Form form, string body)
+    {
+        var problems = await AnalyzeLoopAsync(body);
+        if (form == Form.Right)
+        {
+            Assert.Empty(problems);
+            return;
+        }
+        var (id, advice) = form switch
+        {
+            Form.Escapes => ("PAWL003", "Reentrant = false"),
+            Form.LosesReentry => ("PAWL003", "waits for its own lock.*return the PendingLock"),
+            _ => ("PAWL006", "Check the handle for null"),
+        };
+        var problem = Assert.Single(problems);
+        Assert.Equal((id, DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
+        Assert.Matches(advice, problem.GetMessage());
     }
 }

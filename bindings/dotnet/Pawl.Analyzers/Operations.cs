@@ -1,0 +1,53 @@
+using Microsoft.CodeAnalysis;
+using Microsoft.CodeAnalysis.Operations;
+
+namespace Pawl.Analyzers;
+
+/// <summary>Helpers that walk Roslyn's tree of operations.</summary>
+internal static class Operations
+{
+    public static IEnumerable<IOperation> Ancestors(this IOperation operation)
+    {
+        for (var ancestor = operation.Parent; ancestor is not null; ancestor = ancestor.Parent)
+            yield return ancestor;
+    }
+
+    /// <summary>Returns all operations of the member that contains this one, including those in its lambdas.</summary>
+    public static IEnumerable<IOperation> WholeMember(this IOperation operation) => operation.Ancestors().Last().Descendants();
+
+    /// <summary>Returns the innermost lambda or local function around the operation, or null if there is none.</summary>
+    public static IOperation? EnclosingFunction(this IOperation operation) =>
+        operation.Ancestors().FirstOrDefault(ancestor => ancestor is IAnonymousFunctionOperation or ILocalFunctionOperation);
+
+    /// <summary>Returns the method, local function or lambda that contains the operation. Null in an initializer.</summary>
+    public static IMethodSymbol? EnclosingMethod(this IOperation operation, ISymbol member) => operation.EnclosingFunction() switch
+    {
+        ILocalFunctionOperation local => local.Symbol,
+        IAnonymousFunctionOperation lambda => lambda.Symbol,
+        _ => member as IMethodSymbol,
+    };
+
+    public static IEnumerable<IOperation> UsesOf(this IOperation origin, ILocalSymbol local) =>
+        origin.WholeMember().OfType<ILocalReferenceOperation>().Where(use => use.Local.Is(local));
+
+    public static bool IsInUsing(this IVariableDeclaratorOperation declarator) =>
+        declarator.Parent?.Parent?.Parent is IUsingOperation or IUsingDeclarationOperation;
+
+    public static bool IsDispose(this IOperation? operation) =>
+        operation is IInvocationOperation { TargetMethod.Name: "Dispose" or "DisposeAsync" };
+
+    /// <summary>
+    /// Returns whether the parent operation, such as an await or a cast, still evaluates to the same handle or pending
+    /// acquire.
+    /// </summary>
+    public static bool PassesOn(this IOperation parent, IOperation value) => parent switch
+    {
+        IAwaitOperation or IConversionOperation or ICoalesceOperation or IConditionalOperation => true,
+        IArgumentOperation { Parent: IInvocationOperation call } => call.TargetMethod.Name == "ConfigureAwait",
+        // AsTask() is left out on purpose. Code that awaits that task cannot re-enter the lock, so its handle may
+        // safely leave the method.
+        IInvocationOperation call => call.TargetMethod.Name is "ConfigureAwait" or "GetAwaiter" or "GetResult"
+            && (call.Instance == value || value is IArgumentOperation),
+        _ => false,
+    };
+}
