@@ -9,11 +9,12 @@ import re
 import sqlite3
 import subprocess
 import uuid
+from pathlib import Path
 
 import pytest
 
 import dotnet_sdk
-from cases import await_true
+from cases import SOURCE, await_true
 from dotnet_apps import (
     code_blocks,
     curl,
@@ -44,7 +45,8 @@ app.MapGet("/test-report", () => new ReportTests().BuildsTheReport());
 app.MapGet("/depose", (Pawl.ILockAdmin admin) => admin.ForceReleaseAsync("lock:outbox"));
 app.MapPawlDashboard("/locks").AllowAnonymous();
 """
-OTHER_SERVICES = """builder.Services.AddSingleton<DistributedLockService>().AddControllers();
+OTHER_SERVICES = """builder.Services.AddSingleton<DistributedLockService>();
+builder.Services.AddSingleton<RetryingLockService>().AddControllers();
 if (builder.Configuration["Import"] is not null)
     builder.Services.AddHostedService<Import>();
 """
@@ -64,7 +66,7 @@ class Import(IServiceScopeFactory scopeFactory, ILockAdmin admin, ILogger<Import
 """
 # Only the lock prevents a second order. All requests pass the same `owner`.
 SERVICE_CALLER = """using Microsoft.AspNetCore.Mvc;
-public class OwnServiceController(DistributedLockService lockService) : ControllerBase
+public class OwnServiceController(RetryingLockService lockService) : ControllerBase
 {
     readonly string owner = "user 1";
     readonly TimeSpan lease = TimeSpan.FromSeconds(30);
@@ -81,6 +83,19 @@ public class OwnServiceController(DistributedLockService lockService) : Controll
         Directory.CreateDirectory("order");
         return new { created, depth = inner!.HoldCount, owner = nested!.Owner.ToString() };
     }
+
+    [HttpGet("/own-service/has-max-hold")]
+    public async Task<bool> HasMaxHold([FromServices] Pawl.ILockAdmin admin, [FromServices] DistributedLockService plain)
+    {
+        await using var handle = await plain.AcquireAsync("lock:long", owner, lease, lease);
+        await using var nested = await WithPolly(plain, handle!.Name, owner, lease, lease);
+        await using var inner = await plain.AcquireAsync(nested!.Name, owner, lease, TimeSpan.Zero);
+        return (await admin.InspectAsync(inner!.Name))!.Holders[0].HasMaxHold;
+    }
+
+    readonly Polly.ResiliencePipeline pipeline = Polly.ResiliencePipeline.Empty;
+    Pawl.PendingLock<Pawl.ILockHandle?> WithPolly(
+        DistributedLockService service, string key, string owner, TimeSpan lease, TimeSpan wait) { POLLY }
 }
 """
 CHANGES = {
@@ -101,6 +116,7 @@ PROJECT = """<Project>
     <PackageReference Include="Hangfire.InMemory" Version="1.0.0" />
     <PackageReference Include="Hangfire.NetCore" Version="1.8.25" />
     <PackageReference Include="Newtonsoft.Json" Version="13.0.3" />
+    <PackageReference Include="Polly.Core" Version="8.9.1" />
     <PackageReference Include="MassTransit" Version="8.5.12" />
     <PackageReference Include="Microsoft.EntityFrameworkCore.Sqlite" Version="10.0.12" />
   </ItemGroup>
@@ -128,10 +144,13 @@ def command(feed, tmp_path_factory):
         elif code not in (main, one_term):
             name = re.search(r"class (\w+)", code)[1]
             (folder / f"{name}.cs").write_text(changed(code))
-    service = documented("class DistributedLockService", "docs/migration.md")
-    (folder / "Service.cs").write_text(service)
+    for name in ("DistributedLockService", "RetryingLockService"):
+        (folder / f"{name}.cs").write_text(documented(f"class {name}", "docs/migration.md"))
+    polly = re.search("`(return pipeline.*?)`", Path(SOURCE, "docs/migration.md").read_text())[1]
     caller = documented("lockService.", "docs/migration.md")
-    (folder / "Caller.cs").write_text(SERVICE_CALLER.replace("EXAMPLE", caller))
+    (folder / "Caller.cs").write_text(
+        SERVICE_CALLER.replace("EXAMPLE", caller).replace("POLLY", polly)
+    )
     step = replace_once(documented("scopeFactory."), "var locks", "LoseTea(scope); var locks")
     (folder / "Import.cs").write_text(IMPORT.replace("EXAMPLE", step))
     app = dotnet_sdk.Application(
@@ -202,6 +221,19 @@ def test_own_lock_service_reenters_and_gives_each_request_its_own_owner(apps, ra
     assert sum(order["created"] for order in orders) == 1
     assert {order["depth"] for order in orders} == {3}
     assert len({order["owner"] for order in orders}) == 20
+
+
+def test_own_lock_service_has_no_maximum_hold_time(apps):
+    assert reply(curl(apps[0].port, "/own-service/has-max-hold")) == (200, "false")
+
+
+def test_own_lock_service_reenters_after_a_retry(apps, redis):
+    redis("CONFIG", "SET", "maxmemory", "1")
+    request = curl(apps[0].port, "/own-service/1?wait=0", "--json", "{}")
+    await_logged("Attempt 1 to lock lock:order:1 failed", 1, *apps)
+    redis("CONFIG", "SET", "maxmemory", "0")
+    status, body = reply(request)
+    assert (status, json.loads(body)["depth"]) == (200, 3)
 
 
 def test_buyers_get_exactly_the_stock(race, tmp_path):
