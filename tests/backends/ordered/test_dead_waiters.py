@@ -175,9 +175,10 @@ def test_waiter_whose_file_was_deleted_keeps_its_place(folder, actor):
     holder = actor(folder.url)
     holder.hold("a", lease=HOUR_MS)
     first, second = (enqueue(actor(folder.url), "a", place) for place in (1, 2))
+    later_token = holder.hold("b", key="other").token  # tokens follow the clock
     delete_waiter_files(folder)
     holder.release("a")
-    assert first.got("a").result == "PAWL_OK" and not second.find("got")
+    assert first.got("a").token < later_token and not second.find("got")
 
 
 def test_waiter_whose_file_was_replaced_loses_its_place_only_once(folder, actor):
