@@ -160,15 +160,16 @@ def test_modes_queue_and_metrics(redis, tmp_path):
             jobs.enter_context(job(redis.url, *arguments)).stdout.readline()
         jobs.enter_context(job(redis.url, "doc", "writer"))
         until(lambda: board.api("locks?contended=1")["matched"] == 1)
-        doc, pool, cron = board.api("locks")["locks"]
+        doc, pool, cron, record = board.api("locks")["locks"]
         assert (cron["name"], cron["holders"][0]["state"]) == (r"cron\xff\n", "min-hold")
+        assert record["name"] == cron["name"] + ":pawl-started"
         assert (doc["mode"], len(doc["holders"])) == ("shared", 2)
         assert [(w["owner"][33:], w["mode"]) for w in doc["waiters"]] == [("writer", "exclusive")]
         assert (pool["mode"], pool["limit"]) == ("semaphore", 3)
         assert board.api("locks?q=PERMIT")["matched"] == 1
         assert {
             "pawl_store_up 1",
-            "pawl_store_locks 3",
+            "pawl_store_locks 4",
             "pawl_store_holders 3",
             "pawl_store_waiters 1",
         } <= set(board.get("/metrics")[1].splitlines())
@@ -187,7 +188,7 @@ def test_waiters_come_first_and_leaders_and_minimum_holds_last(redis, tmp_path, 
         until(lambda: board.api("locks")["totals"]["waiters"] == 2)
         page = board.api("locks")
         names = [lock["name"] for lock in page["locks"]]
-        assert names == ["contended", "quiet", "relay", "finished"]
+        assert names == ["contended", "quiet", "relay", "finished", "finished:pawl-started"]
         assert (page["totals"]["holders"], page["totals"]["longest_hold_name"]) == (3, "quiet")
         assert "relay" not in str(board.api("doctor"))
         assert "no maximum hold time" not in pawl(redis, "doctor", "relay").out
