@@ -129,10 +129,11 @@ struct pawl_lock *checked_acquire(struct fixture *fx, struct pawl_client *client
     return lock;
 }
 
-void checked_release(struct fixture *fx, struct pawl_lock *lock, int left)
+void checked_release(struct fixture *fx, struct pawl_lock *lock, struct pawl_lock *outer)
 {
     char owner[PAWL_OWNER_TEXT_MAX + 1];
-    int rc;
+    int left = outer != NULL ? 1 : 0;
+    int held, rc;
 
     if (lock == NULL)
         return;
@@ -141,9 +142,12 @@ void checked_release(struct fixture *fx, struct pawl_lock *lock, int left)
     pawl_lock_free(lock);
     if (!check_result(fx, rc, left == 0 ? 0 : PAWL_STILL_HELD))
         return;
-    if (holds_of(fx, owner) != left)
-        fail_msg("%s: released, and the server has %d holds, not %d", fx->key, holds_of(fx, owner),
-                 left);
+    held = holds_of(fx, owner);
+    /* The outer lock is not renewed, so it can expire between the release and that read. */
+    if (held == 0 && outer != NULL && pawl_lock_check(outer) == PAWL_ELOST_EXPIRED)
+        return;
+    if (held != left)
+        fail_msg("%s: released, and the server has %d holds, not %d", fx->key, held, left);
 }
 
 void await_completion(const struct fixture *fx, struct done *done)

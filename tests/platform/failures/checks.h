@@ -47,8 +47,8 @@ struct pawl_lock *checked_acquire(struct fixture *fx, struct pawl_client *client
                                   const struct pawl_owner *owner, int64_t wait_ms);
 /* Asserts that the server has @lock's token and @count holds, unless @lock reports a loss. */
 void check_held(struct fixture *fx, struct pawl_lock *lock, int count);
-/* Releases and frees. @left: holds of this owner that remain. NULL is allowed. */
-void checked_release(struct fixture *fx, struct pawl_lock *lock, int left);
+/* Releases and frees @lock. @outer is its owner's other handle. Both may be NULL. */
+void checked_release(struct fixture *fx, struct pawl_lock *lock, struct pawl_lock *outer);
 /* Dispatches until @done has run. */
 void await_completion(const struct fixture *fx, struct done *done);
 

@@ -55,9 +55,9 @@ static void reenter(struct fixture *fx)
         assert_true(n_outer_holds == 1 || pawl_lock_check(outer) == PAWL_ELOST_EXPIRED);
         check_held(fx, inner, n_outer_holds + 1);
         inspect(fx, inner);
-        checked_release(fx, inner, n_outer_holds);
+        checked_release(fx, inner, n_outer_holds == 1 ? outer : NULL);
     }
-    checked_release(fx, outer, 0);
+    checked_release(fx, outer, NULL);
     pawl_owner_free(owner);
 }
 
@@ -70,7 +70,7 @@ static void extend(struct fixture *fx)
     if (check_result(fx, TIMED(fx, 2000, pawl_lock_extend(lock, 10 * fx->lease_ms)), 0))
         assert_true(pawl_lock_remaining_ms(lock) > 2 * fx->lease_ms);
     check_held(fx, lock, 1);
-    checked_release(fx, lock, 0);
+    checked_release(fx, lock, NULL);
 }
 
 static uint64_t renewals(struct pawl_client *client)
@@ -96,7 +96,7 @@ static void renew(struct fixture *fx)
         (void)check_duration(fx, began_ms, fx->lease_ms, 0, "a renewal or a loss");
     }
     check_held(fx, lock, 1);
-    checked_release(fx, lock, 0);
+    checked_release(fx, lock, NULL);
 }
 
 /* ---- two owners ---- */
@@ -114,7 +114,7 @@ static void expect_excluded(struct fixture *fx, struct pawl_lock *held, int64_t 
 
     if (rc == PAWL_OK && has_expired) {
         fx->slow = true; /* the sweep repeats this point, and fails if that happens too often */
-        checked_release(fx, lock, 0);
+        checked_release(fx, lock, NULL);
         return;
     }
     (void)check_result(fx, rc, PAWL_EBUSY);
@@ -131,7 +131,7 @@ static void contend(struct fixture *fx)
     fx->short_timeouts = true;
     expect_excluded(fx, held, slack_ms(20)); /* long enough to subscribe and join the queue */
     check_held(fx, held, 1);
-    checked_release(fx, held, 0);
+    checked_release(fx, held, NULL);
 }
 
 static uint64_t start_acquire(struct fixture *fx, struct done *done)
@@ -168,18 +168,18 @@ static void handoff(struct fixture *fx)
     snprintf(peer, sizeof peer, "%s", pawl_lock_owner(held));
     if (start_acquire(fx, &done) != 0) {
         await_queued(fx);
-        checked_release(fx, held, 0);
+        checked_release(fx, held, NULL);
         await_completion(fx, &done);
         /* If the release was lost, the lock stays held and the wait times out. */
         if (done.result == PAWL_EBUSY && fault_injected(fx) && holds_of(fx, peer) > 0)
             return;
         if (check_result(fx, done.result, 0)) {
             check_held(fx, done.lock, 1);
-            checked_release(fx, done.lock, 0);
+            checked_release(fx, done.lock, NULL);
         }
         return;
     }
-    checked_release(fx, held, 0);
+    checked_release(fx, held, NULL);
 }
 
 static void cancel_a_wait(struct fixture *fx)
@@ -201,7 +201,7 @@ static void cancel_a_wait(struct fixture *fx)
         else /* already completed */
             (void)check_result(fx, done.result, PAWL_ECANCELED);
     }
-    checked_release(fx, held, 0);
+    checked_release(fx, held, NULL);
 }
 
 /* ---- asynchronous calls ---- */
@@ -308,7 +308,7 @@ static void close_while_busy(struct fixture *fx)
     if (other != NULL)
         EXPECT_RESULT(pawl_lock_check(other), PAWL_ECLOSED);
     pawl_lock_free(other);
-    checked_release(fx, held, 0);
+    checked_release(fx, held, NULL);
 }
 
 const struct scenario scenarios[] = {

@@ -161,7 +161,7 @@ static void expect_recovery(struct fixture *fx)
     if (fx->client == NULL)
         fx->client = open_if(fx, true);
     EXPECT_RESULT(pawl_client_ready(fx->client, slack_ms(3000)), 0);
-    checked_release(fx, checked_acquire(fx, fx->client, NULL, slack_ms(3000)), 0);
+    checked_release(fx, checked_acquire(fx, fx->client, NULL, slack_ms(3000)), NULL);
 }
 
 /* Point @n is a call, a byte, or a reply; 0: none. */
