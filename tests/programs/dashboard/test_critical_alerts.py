@@ -247,9 +247,10 @@ def test_failed_snapshot_is_critical_only_if_it_stops_writes(observer, redis):
         server("CONFIG", "SET", "stop-writes-on-bgsave-error", "yes")
         return lambda: server("CONFIG", "SET", "stop-writes-on-bgsave-error", "no")
 
-    Path(redis.path("dump.rdb")).mkdir()
     redis("CONFIG", "SET", "stop-writes-on-bgsave-error", "no")
     redis("CONFIG", "SET", "save", "3600 1")
+    # Redis listens before it loads dump.rdb, and exits if that fails. So wait for a reply first.
+    Path(redis.path("dump.rdb")).mkdir()
     redis("BGSAVE")
     await_true(lambda: b"rdb_last_bgsave_status:err" in redis("INFO"), "the failure")
     observer.watch(redis.url)
