@@ -31,9 +31,9 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
     private static readonly DiagnosticDescriptor AsyncWrapperRule = new(Rule.Id, Rule.Title,
-        "The caller of this async method or lambda gets the handle but cannot re-enter the lock, so a nested call waits for "
-        + "its own lock. Remove async and await, and return the PendingLock of the acquire. To retry or log, return the task "
-        + "from a method that is not async and whose return type is PendingLock.",
+        "The caller gets this handle through a task and cannot re-enter the lock, so a nested call waits for its own lock. "
+        + "Remove async and await, and return the PendingLock of the acquire. With a retry policy, keep the lambda, and return "
+        + "the policy's task from a method that is not async and whose return type is PendingLock.",
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
     public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics =>
@@ -64,7 +64,7 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
             flow.AsyncResult = task.TypeArguments[0];
         if (flow.Escapes())
             context.ReportDiagnostic(Diagnostic.Create(isDirect ? Rule : WrapperCallRule, call.Syntax.GetLocation()));
-        else if (flow.IsReturned && LosesReentry(call, context.ContainingSymbol))
+        else if ((flow.IsReturned || IsReturnedAsTaskFromLambda(call)) && LosesReentry(call, context.ContainingSymbol))
             context.ReportDiagnostic(Diagnostic.Create(AsyncWrapperRule, call.Syntax.GetLocation()));
     }
 
@@ -91,6 +91,14 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         type.IsDisposable() || type.GetMembers().OfType<IFieldSymbol>().Any(field => field.Type.Name == "ILockHandle");
 
     /// <summary>
+    /// Returns whether a lambda returns the acquire through <c>AsTask()</c>, which a retry policy needs. In a named
+    /// method, <c>AsTask()</c> shows that the author does not want re-entry.
+    /// </summary>
+    private static bool IsReturnedAsTaskFromLambda(IInvocationOperation acquire) =>
+        acquire.EnclosingFunction() is IAnonymousFunctionOperation { Parent.Parent: IArgumentOperation }
+        && acquire.Parent is IInvocationOperation { TargetMethod.Name: "AsTask" } && acquire.Outermost().Parent is IReturnOperation;
+
+    /// <summary>
     /// Returns whether the task of the async function around an acquire reaches the caller as a task. Re-entry is kept
     /// if it becomes a <c>PendingLock</c> on the way.
     /// </summary>
@@ -102,13 +110,23 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         {
             // A method that receives a lambda may keep its results, as Select does. Only one that returns the handle,
             // such as a retry policy, is known to pass it to the caller.
-            IArgumentOperation { Parent.Type: { } result } => CanContainHandle(result.AwaitedType()),
+            IArgumentOperation { Parent: { Type: { } result } call } => CanContainHandle(result.AwaitedType()) && !IsContender(call),
             var other => other is IVariableInitializerOperation,
         };
         return reachesCaller
             && !acquire.WholeMember().Any(step => step is IConversionOperation && step.Type.IsPendingLock())
             && !(member is IMethodSymbol method && IsReturnedAsPendingLock(method));
     }
+
+    /// <summary>
+    /// Returns whether the call competes for the lock instead of acquiring it for the caller, as in a test. Its task is
+    /// then kept for later, or its result is only passed to a method such as an assertion.
+    /// </summary>
+    private static bool IsContender(IOperation call) => call.Outermost() switch
+    {
+        { Type.Name: "Task", Parent: not IReturnOperation } => true,
+        var result => result.Parent is IArgumentOperation { Parent: IInvocationOperation },
+    };
 
     /// <summary>
     /// Returns whether a method that returns a <c>PendingLock</c> uses this private async method, as in a decorator.

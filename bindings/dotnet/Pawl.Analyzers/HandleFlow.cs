@@ -43,7 +43,10 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         IArgumentOperation { Parent: IObjectCreationOperation creation } =>
             creation.Type?.Name is "Thread" or "Timer" or "Task" || Escapes(creation),
         // Only the method that awaits a PendingLock can re-enter the lock, so a wrapper may pass it on.
-        IArgumentOperation { Parent: IInvocationOperation call } => !value.Type.IsPendingLock() && EscapesThrough(call),
+        IArgumentOperation { Parent: IInvocationOperation call } =>
+            !value.Type.IsPendingLock() && (IsQueuedWork(value, call.TargetMethod) || EscapesThrough(call)),
+        // An async method of the application's own object that contains the handle.
+        IInvocationOperation { TargetMethod.IsAsync: true } call => !call.IsDispose() && !IsWaitedFor(call),
         IMethodReferenceOperation or IDelegateCreationOperation or ITupleOperation or IArrayInitializerOperation
             or IArrayCreationOperation => Escapes(value.Parent),
         _ => false,
@@ -93,17 +96,27 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         return IsResult(method.ReturnType) && Escapes(call);
     }
 
+    /// <summary>
+    /// Returns whether a method with this result type may return the handle in a form that the async method can
+    /// return too. A method that returns a stream, for example, is more likely to have disposed the handle.
+    /// </summary>
     private bool IsResult(ITypeSymbol type) =>
-        type is INamedTypeSymbol named && named.SelfAndBaseTypes().Concat(named.AllInterfaces).Any(AsyncResult.Is);
+        type is INamedTypeSymbol named && (named.IsHandle() || named.IsDisposableInterface())
+        && named.SelfAndBaseTypes().Concat(named.AllInterfaces).Any(AsyncResult.Is);
 
     private static bool IsWorkQueue(IMethodSymbol method) =>
         method.ContainingType.Name is "ChannelWriter" or "BlockingCollection" or "ThreadPool" or "DataflowBlock";
+
+    /// <summary>Returns whether the value is a lambda for the application's own queue of background work.</summary>
+    private static bool IsQueuedWork(IOperation value, IMethodSymbol method) =>
+        value is IDelegateCreationOperation && method.ContainingType.Name != "Queue"
+        && (method.Name.StartsWith("Queue", StringComparison.Ordinal) || method.Name.StartsWith("Enqueue", StringComparison.Ordinal));
 
     /// <summary>Returns whether this function waits for a task, before a loop can repeat the acquire.</summary>
     private bool IsWaitedFor(IOperation task)
     {
         var steps = task.Ancestors().TakeWhile(step => step is not IBlockOperation).ToList();
-        if (steps.Any(IsWait))
+        if (steps.Any(step => IsWait(step) && !DiscardsInnerTask(step)))
             return true;
         var loop = acquire.Ancestors().OfType<ILoopOperation>().FirstOrDefault();
         return steps.Select(VariableThatKeeps).OfType<ILocalSymbol>().SelectMany(acquire.UsesOf)
@@ -112,6 +125,9 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         static bool IsWait(IOperation step) => step is IAwaitOperation
             or IInvocationOperation { TargetMethod.Name: "Wait" or "WaitAll" or "GetResult" }
             or IPropertyReferenceOperation { Property.Name: "Result" };
+
+        // Awaiting WhenAny, or StartNew with an async lambda, returns while the work may still be running.
+        static bool DiscardsInnerTask(IOperation wait) => wait is { Type.Name: "Task", Parent: IExpressionStatementOperation };
 
         static ILocalSymbol? VariableThatKeeps(IOperation step) => step switch
         {
@@ -124,7 +140,7 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
 
     /// <summary>
     /// Returns whether the handle is stored where nothing can dispose it in time: in a local collection or a private
-    /// member that is not passed on, and whose class has no code that cleans up.
+    /// member that no other code uses, and whose class has no code that cleans up.
     /// </summary>
     private bool IsNeverDisposed(IOperation store)
     {
@@ -140,8 +156,7 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
             .Any(step => step is ITryOperation { Finally: not null } or IUsingOperation or IUsingDeclarationOperation);
         return !cleansUp && !member.ContainingType.SourceNodes<IdentifierNameSyntax>().Any(name =>
             name.Identifier.Text is "Dispose" or "DisposeAsync"
-            || (name.Identifier.Text == variable.Name && name.Parent is ArgumentSyntax or ReturnStatementSyntax
-                or ArrowExpressionClauseSyntax or UsingStatementSyntax or EqualsValueClauseSyntax));
+            || (name.Identifier.Text == variable.Name && !store.Syntax.Contains(name)));
     }
 
     /// <summary>
@@ -166,8 +181,7 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         {
             IUsingOperation => true,
             IVariableInitializerOperation { Parent: IVariableDeclaratorOperation declarator } => declarator.IsInUsing(),
-            IConditionalAccessOperation access => access.WhenNotNull.IsDispose(),
-            var parent => parent.IsDispose(),
+            _ => use.IsDisposed(),
         };
         if (!disposes)
             return false;

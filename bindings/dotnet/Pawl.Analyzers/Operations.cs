@@ -36,13 +36,30 @@ internal static class Operations
     public static bool IsDispose(this IOperation? operation) =>
         operation is IInvocationOperation { TargetMethod.Name: "Dispose" or "DisposeAsync" };
 
+    /// <summary>Returns whether the expression around a value disposes it, as <c>value?.Dispose()</c> does.</summary>
+    public static bool IsDisposed(this IOperation value) =>
+        value.Parent is IConditionalAccessOperation access ? access.WhenNotNull.IsDispose() : value.Parent.IsDispose();
+
+    /// <summary>Returns the largest expression around a value that evaluates to the same handle, or to its task.</summary>
+    public static IOperation Outermost(this IOperation value) => value.Parent switch
+    {
+        ICoalesceOperation coalesce when coalesce.Value == value => value,
+        IInvocationOperation { TargetMethod.Name: "AsTask" } or IPropertyReferenceOperation { Property.Name: "Result" } =>
+            Outermost(value.Parent),
+        IInvocationOperation { TargetMethod.Name: "WaitAsync" } wait when wait.TargetMethod.ContainingType.IsTask() => Outermost(wait),
+        IArgumentOperation { Parent: IObjectCreationOperation { Type.Name: "ValueTask" } task } => Outermost(task),
+        { } parent when parent.PassesOn(value) => Outermost(parent),
+        _ => value,
+    };
+
     /// <summary>
     /// Returns whether the parent operation, such as an await or a cast, still evaluates to the same handle or pending
     /// acquire.
     /// </summary>
     public static bool PassesOn(this IOperation parent, IOperation value) => parent switch
     {
-        IAwaitOperation or IConversionOperation or ICoalesceOperation or IConditionalOperation => true,
+        IAwaitOperation or IConversionOperation or ICoalesceOperation or IConditionalOperation or ISwitchExpressionArmOperation => true,
+        ISwitchExpressionOperation => value is ISwitchExpressionArmOperation,
         IArgumentOperation { Parent: IInvocationOperation call } => call.TargetMethod.Name == "ConfigureAwait",
         // AsTask() is left out on purpose. Code that awaits that task cannot re-enter the lock, so its handle may
         // safely leave the method.

@@ -17,7 +17,14 @@ internal static class Symbols
         type is INamedTypeSymbol { Arity: 1 } awaitable && (type.IsTask() || type.IsPendingLock()) ? awaitable.TypeArguments[0] : type;
 
     public static bool IsDisposable(this ITypeSymbol type) =>
-        !type.IsTask() && type.AllInterfaces.Prepend(type).Any(each => each.Name is "IDisposable" or "IAsyncDisposable");
+        !type.IsTask() && type.AllInterfaces.Prepend(type).Any(IsDisposableInterface);
+
+    public static bool IsDisposableInterface(this ITypeSymbol type) => type.Name is "IDisposable" or "IAsyncDisposable";
+
+    /// <summary>Returns whether the type is a handle of pawl or of DistributedLock, or a class that wraps one.</summary>
+    public static bool IsHandle(this ITypeSymbol type) =>
+        type.GetMembers().OfType<IFieldSymbol>().Select(field => field.Type).Concat(type.AllInterfaces).Prepend(type)
+            .Any(each => each.Name is "ILockHandle" or "IDistributedSynchronizationHandle");
 
     /// <summary>Returns the syntax nodes of a declaration. A symbol from a compiled assembly has none.</summary>
     public static IEnumerable<T> SourceNodes<T>(this ISymbol symbol) =>

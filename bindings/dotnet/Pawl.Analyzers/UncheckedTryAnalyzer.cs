@@ -1,6 +1,5 @@
 using System.Collections.Immutable;
 using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.CSharp.Syntax;
 using Microsoft.CodeAnalysis.Diagnostics;
 using Microsoft.CodeAnalysis.Operations;
 
@@ -31,116 +30,85 @@ internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
     private static void Analyze(OperationAnalysisContext context)
     {
         var call = (IInvocationOperation)context.Operation;
-        if (!IsTry(call) || MayBeChecked(call, []) || !IsFollowedByWork(call))
+        if (!call.IsTry())
+            return;
+        var uses = Uses(call, []).ToList();
+        if (uses.Any(use => MayCheck(use, uses)) || !IsFollowedByWork(call, uses))
             return;
         // A health check only tests that the store replies, so a busy lock is a success there.
         if (call.EnclosingMethod(context.ContainingSymbol)?.ReturnType.AwaitedType().Name != "HealthCheckResult")
             context.ReportDiagnostic(Diagnostic.Create(Rule, call.Syntax.GetLocation()));
     }
 
-    /// <summary>Returns whether the call is known to return null when the lock is busy.</summary>
-    private static bool IsTry(IInvocationOperation call)
+    /// <summary>Follows a handle through local variables, and returns each expression in which it ends.</summary>
+    private static IEnumerable<IOperation> Uses(IOperation value, List<ILocalSymbol> followed)
     {
-        var method = call.TargetMethod;
-        if (!method.ReturnType.AwaitedType().IsDisposable() || method.ContainingType.IsPendingLock()
-            || call.Arguments.Any(IsInfiniteTimeout))
-        {
-            return false;
-        }
-        // A generic method, such as that of a retry policy, returns what its lambda returns.
-        if (method.OriginalDefinition.ReturnType.AwaitedType() is ITypeParameterSymbol { TypeParameterKind: TypeParameterKind.Method })
-        {
-            return call.Arguments.SelectMany(argument => argument.Descendants()).OfType<IInvocationOperation>()
-                .Any(inner => inner.EnclosingFunction() != call.EnclosingFunction() && Outermost(inner).Parent is IReturnOperation && IsTry(inner));
-        }
-        return method.IsAbstract || method.DeclaringSyntaxReferences.IsEmpty ? IsDeclaredAsTry(method) : WrapsTry(method);
-    }
-
-    private static bool IsInfiniteTimeout(IArgumentOperation argument) =>
-        argument.Value is IFieldReferenceOperation { Field.Name: "InfiniteTimeSpan" } && argument.Parameter?.Name == "timeout";
-
-    /// <summary>Judges a method by its signature, because its body is not available.</summary>
-    private static bool IsDeclaredAsTry(IMethodSymbol method)
-    {
-        var handle = method.ReturnType.AwaitedType();
-        var isNullable = handle.NullableAnnotation == NullableAnnotation.Annotated;
-        if (IsTryName(method.Name))
-            return isNullable || (handle.NullableAnnotation == NullableAnnotation.None && IsHandle(handle));
-        return isNullable && IsHandle(handle) && (method.Name.Contains("Acquire") || method.ReturnType.IsPendingLock());
-    }
-
-    /// <summary>Judges a method of the application by its source code.</summary>
-    private static bool WrapsTry(IMethodSymbol method)
-    {
-        var tries = method.SourceNodes<InvocationExpressionSyntax>().Where(inner => IsTryName(inner.Expression.GetLastToken().Text)).ToList();
-        if (tries.Any(inner => inner.ToString().Contains("InfiniteTimeSpan)")) || method.SourceNodes<ThrowExpressionSyntax>().Any())
-            return false;
-        if (method.ReturnType.AwaitedType().NullableAnnotation == NullableAnnotation.Annotated)
-        {
-            return tries.Count > 0 || method.ReturnType.IsPendingLock()
-                || method.SourceNodes<CatchDeclarationSyntax>().Any(clause => clause.Type.GetLastToken().Text == "LockBusyException");
-        }
-        // Without nullable annotations, only a try that is returned as it is shows that the result can be null.
-        return tries.Any(inner => (inner.Parent as AwaitExpressionSyntax ?? (SyntaxNode)inner).Parent is ReturnStatementSyntax
-            or ArrowExpressionClauseSyntax);
-    }
-
-    private static bool IsTryName(string name) => name.StartsWith("TryAcquire", StringComparison.Ordinal);
-
-    /// <summary>Returns whether the type is a handle of pawl or of DistributedLock, or a class that wraps one.</summary>
-    private static bool IsHandle(ITypeSymbol type) =>
-        type.GetMembers().OfType<IFieldSymbol>().Select(field => field.Type).Concat(type.AllInterfaces).Prepend(type)
-            .Any(each => each.Name is "ILockHandle" or "IDistributedSynchronizationHandle");
-
-    /// <summary>Returns the largest expression around a value that evaluates to the same handle, or to its task.</summary>
-    private static IOperation Outermost(IOperation value) => value.Parent switch
-    {
-        ICoalesceOperation coalesce when coalesce.Value == value => value,
-        IInvocationOperation { TargetMethod.Name: "AsTask" } or IPropertyReferenceOperation { Property.Name: "Result" } =>
-            Outermost(value.Parent),
-        { } parent when parent.PassesOn(value) => Outermost(parent),
-        _ => value,
-    };
-
-    private static bool MayBeChecked(IOperation value, List<ILocalSymbol> followed)
-    {
-        value = Outermost(value);
+        value = value.Outermost();
         return value.Parent switch
         {
-            IUsingOperation or IExpressionStatementOperation => false,
-            IVariableInitializerOperation { Parent: IVariableDeclaratorOperation declarator } => AnyUseChecks(declarator.Symbol),
-            IAssignmentOperation assignment when assignment.Target == value => false,
+            IVariableInitializerOperation { Parent: IVariableDeclaratorOperation declarator } => Follow(declarator.Symbol),
+            IAssignmentOperation assignment when assignment.Target == value => [],
             IAssignmentOperation { Target: ILocalReferenceOperation target } assignment =>
-                MayBeChecked(assignment, followed) || AnyUseChecks(target.Local),
-            IAssignmentOperation { Target: IDiscardOperation } => false,
-            // These do nothing if the handle is null.
-            IConditionalAccessOperation access => !access.WhenNotNull.IsDispose() && access.WhenNotNull is not
-                (IPropertyReferenceOperation { Property.Name: "LostToken" or "HandleLostToken" }
-                or IInvocationOperation { TargetMethod.Name: "ThrowIfLost" }),
-            var parent => !parent.IsDispose(),
+                Uses(assignment, followed).Concat(Follow(target.Local)),
+            _ => [value],
         };
 
-        bool AnyUseChecks(ILocalSymbol local)
+        IEnumerable<IOperation> Follow(ILocalSymbol local)
         {
             if (followed.Any(local.Is))
-                return false;
+                return [];
             followed.Add(local);
-            return value.UsesOf(local).Any(use => MayBeChecked(use, followed));
+            return value.UsesOf(local).SelectMany(use => Uses(use, followed));
         }
     }
 
+    private static bool MayCheck(IOperation use, List<IOperation> uses) => use.Parent switch
+    {
+        IUsingOperation or IExpressionStatementOperation or IAssignmentOperation { Target: IDiscardOperation } => false,
+        IConditionalAccessOperation access when IgnoresNull(access) => false,
+        IBinaryOperation or IIsPatternOperation => !OnlyGuardsDispose(use.Parent, uses),
+        _ => !use.IsDisposed(),
+    };
+
+    /// <summary>Returns whether the code after <c>handle?.Member</c> continues as it would with the lock.</summary>
+    private static bool IgnoresNull(IConditionalAccessOperation access) => access.WhenNotNull switch
+    {
+        IPropertyReferenceOperation { Property.Name: "LostToken" or "HandleLostToken" } =>
+            access.Parent is ICoalesceOperation fallback && !fallback.WhenNull.DescendantsAndSelf().OfType<IThrowOperation>().Any(),
+        var member => member is IInvocationOperation { TargetMethod.Name: "ThrowIfLost" },
+    };
+
+    /// <summary>Returns whether the test is that of <c>if (handle != null) handle.Dispose();</c>.</summary>
+    private static bool OnlyGuardsDispose(IOperation test, List<IOperation> uses) =>
+        test.Parent is IConditionalOperation { WhenFalse: null, WhenTrue: var body }
+        && (body is IBlockOperation { Operations.Length: 1 } block ? block.Operations[0] : body) is IExpressionStatementOperation statement
+        && uses.Any(use => use.IsDisposed() && use.Parent!.Outermost().Parent == statement);
+
     /// <summary>
-    /// Returns whether the function does anything in the scope of the handle. A try without work can be meant to wait
-    /// until another holder has finished, or to test the store.
+    /// Returns whether the function does anything before it disposes the handle. A try without work can be meant to
+    /// wait until another holder has finished, or to test the store.
     /// </summary>
-    private static bool IsFollowedByWork(IInvocationOperation call)
+    private static bool IsFollowedByWork(IInvocationOperation call, List<IOperation> uses)
     {
         var scope = call.Ancestors().FirstOrDefault(step => step is IUsingOperation or IBlockOperation);
         // A variable that is declared further out keeps the handle beyond this block.
-        if (Outermost(call).Parent is IAssignmentOperation { Target: ILocalReferenceOperation, Parent: not IUsingOperation })
+        if (call.Outermost().Parent is IAssignmentOperation { Target: ILocalReferenceOperation, Parent: not IUsingOperation })
             scope = call.EnclosingFunction() ?? call.Ancestors().Last();
-        return scope.Descendants().Any(step => step.Syntax.SpanStart >= call.Syntax.Span.End
-            && step is IInvocationOperation or IAssignmentOperation or IIncrementOrDecrementOperation
-            && !step.IsDispose());
+        var start = call.Outermost().Syntax.Span.End;
+        var disposals = uses.Where(Operations.IsDisposed).Select(use => use.Syntax.SpanStart).Where(position => position > start);
+        var end = disposals.DefaultIfEmpty(int.MaxValue).Max();
+        return scope.Descendants().Any(step => step.Syntax.SpanStart >= start && step.Syntax.SpanStart < end && IsWork(step));
     }
+
+    private static bool IsWork(IOperation step) => step switch
+    {
+        IInvocationOperation { TargetMethod: var method } =>
+            !step.IsDispose() && method.Name != "ConfigureAwait" && !IsLogOrAssertion(method.ContainingType),
+        // A task that was started earlier, unless it is the acquire itself.
+        IAwaitOperation { Operation: not IInvocationOperation } => step.Type?.IsDisposable() != true,
+        _ => step is IAssignmentOperation or IIncrementOrDecrementOperation,
+    };
+
+    private static bool IsLogOrAssertion(INamedTypeSymbol type) =>
+        type.Name is "Debug" or "Trace" or "Assert" or "Log" or "ILog" || type.Name.Contains("Logger");
 }

@@ -7,10 +7,10 @@ using Microsoft.CodeAnalysis.Diagnostics;
 public sealed class AnalyzerTests
 {
     private const string Usings = """
-        using System; using System.Collections.Generic; using System.Linq;
+        using System; using System.Collections.Generic; using System.Diagnostics; using System.IO; using System.Linq;
         using System.Threading; using System.Threading.Channels; using System.Threading.Tasks;
         using Medallion.Threading; using Microsoft.AspNetCore.Http; using Microsoft.AspNetCore.Mvc;
-        using Microsoft.Extensions.Diagnostics.HealthChecks; using Pawl; using Pawl.AspNetCore;
+        using Microsoft.Extensions.Diagnostics.HealthChecks; using Microsoft.Extensions.Logging; using Pawl; using Pawl.AspNetCore;
         """;
 
     private static readonly MetadataReference[] References =
@@ -37,6 +37,9 @@ public sealed class AnalyzerTests
         interface IService { PendingLock<ILockHandle> AcquireAsync(string key); }
         record Handle(ILockHandle Inner) : IDisposable { public string Owner { get; init; } public void Dispose() => Inner.Dispose(); }
         record Releaser(Action release) : IDisposable { public void Dispose() => release(); }
+        record Job(ILockHandle handle) { public async Task Run() { using (handle) await Task.Yield(); } }
+        interface IJobs { ValueTask QueueAsync(Func<Task> work); }
+        interface IPipeline<T> { Task<TResult> ExecuteAsync<TResult>(Func<Task<TResult>> attempt) where TResult : T; }
 
         #nullable enable
         interface IAnnotatedService
@@ -45,7 +48,11 @@ public sealed class AnalyzerTests
             PendingLock<ILockHandle> RequireAsync(string key);
             Task<Handle?> AcquireOwnAsync(string key);
             Task<IAsyncDisposable?> TryAcquireAsync(string key);
+            Task<ILockHandle?> TryLockAsync(string key);
+            Task<ILockHandle?> AcquireIfNeededAsync(string key);
+            Stream? TryAcquireBuffer();
         }
+        interface ILockService { Task<IAsyncDisposable?> AcquireAsync(string key); }
         #nullable disable
 
         record Service(ILockProvider locks)
@@ -70,14 +77,17 @@ public sealed class AnalyzerTests
         record Worker(Service service, IService hidden, IAnnotatedService annotated, IDistributedLockProvider provider, HttpContext http)
         {
             static readonly LockRequest Plain = new("k"), Exclusive = new("k") { Reentrant = false };
-            static readonly TimeSpan Wait = TimeSpan.FromSeconds(1);
+            static readonly TimeSpan Wait = TimeSpan.FromSeconds(1), Forever = Timeout.InfiniteTimeSpan;
             ILockHandle field;
+            List<ILockHandle> held;
+            ILogger logger;
             int counter;
             List<Task> tasks;
             void Step() { }
             void Release(IEnumerable<ILockHandle> handles) { }
             Task Work(CancellationToken ct = default) => Task.CompletedTask;
             ValueTask<T> Retry<T>(Func<CancellationToken, ValueTask<T>> attempt) => attempt(default);
+            Task<T> RetryTask<T>(Func<Task<T>> attempt) => attempt();
             Task WorkAsync(ILockHandle handle) => Task.CompletedTask;
 
             async Task Run(ILockProvider locks, LockRequest unknown, Channel<ILockHandle> channel, string name)
@@ -193,6 +203,9 @@ public sealed class AnalyzerTests
         { Form.Right, "using var own = new Handle(await locks.AcquireAsync(name)); await Work();" },
         { Form.Right, "var h = await locks.AcquireAsync(name); using var own = new Releaser(() => h.Dispose()); await Work();" },
         { Form.Right, "IDisposable Enter() => locks.Acquire(name); using (Enter()) Step();" },
+        { Form.Right, "await new Job(await locks.AcquireAsync(name)).Run();" },
+        { Form.Right, "var h = await locks.AcquireAsync(name); await Task.Factory.StartNew(() => WorkAsync(h)).Unwrap();" },
+        { Form.Right, "var task = WorkAsync(await locks.AcquireAsync(name)); if (await Task.WhenAny(task, Task.Delay(Wait)) != task) throw new TimeoutException();" },
 
         // Other code disposes the handle.
         { Form.Right, "var all = new List<ILockHandle>(); try { all.Add(await locks.AcquireAsync(name)); await Work(); } finally { foreach (var h in all) h.Dispose(); }" },
@@ -206,6 +219,10 @@ public sealed class AnalyzerTests
         { Form.Right, "var h = await locks.AcquireAsync(name); http.Response.OnCompleted(() => h.DisposeAsync().AsTask());" },
         { Form.Right, "var h = await locks.AcquireAsync(name); http.RequestAborted.Register(h.Dispose);" },
         { Form.Right, "http.Items[name] = await locks.AcquireAsync(name);" },
+        { Form.Right, "async Task Start() => this.field = await locks.AcquireAsync(name); async Task Stop() { await using (this.field) { } }" },
+        { Form.Right, "async Task Start() => held.Add(await locks.AcquireAsync(name)); void Stop() => held.ForEach(h => WorkAsync(h));" },
+        { Form.Right, "var cleanup = new Queue<Action>(); var h = locks.Acquire(name); cleanup.Enqueue(h.Dispose); Step(); cleanup.Dequeue()();" },
+        { Form.Right, "async Task<Stream> Read(ILockHandle h) { using (h) return Stream.Null; } async Task<Stream> Open() => await Read(await locks.AcquireAsync(name));" },
 
         // Work runs under the handle while the loop re-enters the lock.
         { Form.Escapes, "var h = await locks.AcquireAsync(name); _ = Task.Run(async () => { await using (h) await Task.Yield(); });" },
@@ -234,6 +251,10 @@ public sealed class AnalyzerTests
         { Form.Escapes, "var h = await locks.AcquireAsync(name); tasks.Add(Task.Run(() => h.Dispose()));" },
         { Form.Escapes, "var own = new Handle(await locks.AcquireAsync(name)); _ = Task.Run(own.Dispose);" },
         { Form.Escapes, "_ = WorkAsync(service.Enter(name));" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); await ((IJobs)hidden).QueueAsync(async () => { await using (h) await Work(); });" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); await Task.Factory.StartNew(async () => { await using (h) await Work(); });" },
+        { Form.Escapes, "await Task.WhenAny(WorkAsync(await locks.AcquireAsync(name)), Task.Delay(Wait));" },
+        { Form.Escapes, "var job = new Job(await locks.AcquireAsync(name)); _ = job.Run();" },
 
         // The caller gets the handle from an async function.
         { Form.LosesReentry, "async Task<ILockHandle> Enter() => await locks.AcquireAsync(name);" },
@@ -248,6 +269,10 @@ public sealed class AnalyzerTests
         { Form.LosesReentry, "await using var h = await Task.Run(async () => await locks.AcquireAsync(name));" },
         { Form.LosesReentry, "async Task<ILockHandle> Enter() => await Retry(async _ => await locks.TryAcquireAsync(name, Wait));" },
         { Form.LosesReentry, "Func<Task<ILockHandle>> enter = async () => await locks.AcquireAsync(name); await using var h = await enter();" },
+        { Form.LosesReentry, "async Task<Handle> Enter() { var h = await locks.TryAcquireAsync(name, Wait); return h switch { null => null, _ => new Handle(h) }; }" },
+        { Form.LosesReentry, "Handle Wrap(ILockHandle h) => new(h); async Task<IDisposable> Enter() => Wrap(await locks.AcquireAsync(name));" },
+        { Form.LosesReentry, "await using var h = await RetryTask(() => hidden.AcquireAsync(name).AsTask()); await Work();" },
+        { Form.LosesReentry, "await using var h = await Retry(_ => new ValueTask<ILockHandle>(locks.AcquireAsync(name).AsTask())); await Work();" },
 
         // The task becomes a PendingLock, or nothing needs re-entry.
         { Form.Right, "PendingLock<ILockHandle> Enter() => Retry(async _ => await locks.AcquireAsync(name));" },
@@ -257,6 +282,10 @@ public sealed class AnalyzerTests
         { Form.Right, "await using var h = await Retry(async _ => await locks.AcquireAsync(Exclusive));" },
         { Form.Right, "var all = await Task.WhenAll(name.Split().Select(async each => await locks.AcquireAsync(each)));" },
         { Form.Right, "Func<Task> attempt = async () => await locks.AcquireAsync(name);" },
+        { Form.Right, "PendingLock<ILockHandle> Enter() => RetryTask(() => hidden.AcquireAsync(name).AsTask());" },
+        { Form.Right, "var all = await Task.WhenAll(name.Split().Select(each => locks.AcquireAsync(each).AsTask()));" },
+        { Form.Right, "var waiter = Task.Run(async () => await locks.AcquireAsync(name)); Step(); await using var h = await waiter;" },
+        { Form.Right, "GC.KeepAlive(await Task.Run(async () => await locks.TryAcquireAsync(name, Wait)));" },
 
         // The work also runs when the lock is busy.
         { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name); await Work();" },
@@ -269,6 +298,11 @@ public sealed class AnalyzerTests
         { Form.Unchecked, "var pending = locks.TryAcquireAsync(name); await using var h = await pending; await Work();" },
         { Form.Unchecked, "ILockHandle h = null; try { h = await locks.TryAcquireAsync(name); } catch (LockStoreException) { } await Work(); h?.Dispose();" },
         { Form.Unchecked, "var h = await locks.TryAcquireAsync(name); try { await Work(); } finally { h?.Dispose(); }" },
+        { Form.Unchecked, "var h = await locks.TryAcquireAsync(name); try { await Work(); } finally { if (h != null) await h.DisposeAsync(); }" },
+        { Form.Unchecked, "var h = locks.TryAcquire(name); Step(); if (h is not null) { h.Dispose(); }" },
+        { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name); await tasks[0];" },
+        { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name).AsTask().WaitAsync(Wait); await Work();" },
+        { Form.Unchecked, "var request = new LockRequest(name) { MaxHold = Timeout.InfiniteTimeSpan }; using var h = locks.TryAcquire(request); Step();" },
         { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name); await Work(h?.LostToken ?? default);" },
         { Form.Unchecked, "await locks.TryAcquireAsync(name); await Work();" },
         { Form.Unchecked, "_ = await locks.TryAcquireAsync(name); await Work();" },
@@ -281,6 +315,14 @@ public sealed class AnalyzerTests
         { Form.Unchecked, "using var h = await annotated.AcquireOwnAsync(name); await Work();" },
         { Form.Unchecked, "await using var h = await annotated.TryAcquireAsync(name); await Work();" },
         { Form.Unchecked, "async Task<IDisposable?> Enter() => await locks.TryAcquireAsync(name); using var h = await Enter(); await Work();" },
+        { Form.Unchecked, "await using var h = await annotated.TryLockAsync(name); await Work();" },
+        { Form.Unchecked, "await using var h = await ((ILockService)hidden).AcquireAsync(name); await Work();" },
+        { Form.Unchecked, "IDisposable? Enter() => locks.TryAcquire(name ?? throw new ArgumentNullException()); using var h = Enter(); Step();" },
+        { Form.Unchecked, "IDisposable? Enter() { var inner = locks.TryAcquire(name); if (inner is null) counter++; return inner; } using var h = Enter(); Step();" },
+        { Form.Unchecked, "Handle Enter() { var inner = locks.TryAcquire(name); return inner is null ? null : new Handle(inner); } using var h = Enter(); Step();" },
+        { Form.Unchecked, "IDisposable? Enter() { for (var i = 0; i < 3; i++) if (locks.TryAcquire(name) is { } inner) return inner; return null; } using var h = Enter(); Step();" },
+        { Form.Unchecked, "IDisposable? Enter() { try { return locks.Acquire(name); } catch (LockBusyException) { return null; } } using var h = Enter(); Step();" },
+        { Form.Unchecked, "PendingLock<ILockHandle?> Enter() => Retry(async _ => await service.AcquireAsync(name, Wait)); using var h = await Enter(); Step();" },
         { Form.Unchecked, "await using var h = await provider.TryAcquireLockAsync(name); await Work();" },
         { Form.Unchecked, "await using (await provider.CreateLock(name).TryAcquireAsync(Wait)) await Work();" },
         { Form.Unchecked, "using var h = provider.CreateLock(name).TryAcquire(); Step();" },
@@ -309,6 +351,32 @@ public sealed class AnalyzerTests
         { Form.Right, "await using var h = await provider.AcquireLockAsync(name); await Work();" },
         { Form.Right, "await using var h = await provider.TryAcquireLockAsync(name); if (h != null) await Work();" },
         { Form.Right, "await locks.TryRunAsync(name, Work); Step();" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name); if (h?.LostToken is not { } lost) continue; await Work(lost);" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name); await Work(h?.LostToken ?? throw new TimeoutException());" },
+        { Form.Right, "await using var h = await provider.TryAcquireLockAsync(name); var lost = h?.HandleLostToken; if (lost == null) continue; Step();" },
+        { Form.Right, "var h = locks.TryAcquire(name); Step(); if (h != null) { Step(); h.Dispose(); }" },
+        { Form.Right, "var h = locks.TryAcquire(name); if (h != null) h.Dispose(); else continue; Step();" },
+        { Form.Right, "var h = await locks.TryAcquireAsync(name, Wait); h?.Dispose(); Step();" },
+        { Form.Right, "var h = await locks.TryAcquireAsync(name, Wait); if (h != null) await h.DisposeAsync().ConfigureAwait(false); Step();" },
+        { Form.Right, "var pending = locks.TryAcquireAsync(name, Wait); await using var h = await pending;" },
+        { Form.Right, "await using var probe = await locks.TryAcquireAsync(name); logger.LogInformation(name);" },
+        { Form.Right, "try { await locks.TryAcquireAsync(name); Debug.Fail(name); } catch (ArgumentException) { }" },
+
+        // The call never returns null for a busy lock, or may not.
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name, Forever); await Work();" },
+        { Form.Right, "await using var h = await service.AcquireAsync(name, TimeSpan.MaxValue); await Work();" },
+        { Form.Right, "await using var h = await annotated.AcquireIfNeededAsync(name); await Work();" },
+        { Form.Right, "using var buffer = annotated.TryAcquireBuffer(); Step();" },
+        { Form.Right, "IDisposable? Enter() => locks.TryAcquire(name, Forever); using var h = Enter(); Step();" },
+        { Form.Right, "IDisposable? Enter() { var inner = locks.TryAcquire(name); if (inner is null) throw new TimeoutException(); return inner; } using var h = Enter(); Step();" },
+        { Form.Right, "IDisposable? Enter() { var inner = locks.TryAcquire(name); ArgumentNullException.ThrowIfNull(inner); return inner; } using var h = Enter(); Step();" },
+        { Form.Right, "IDisposable? Enter() => name is null ? null : locks.TryAcquire(name) ?? locks.Acquire(name); using var h = Enter(); Step();" },
+        { Form.Right, "IDisposable? Enter() { if (name is null) return null; ILockHandle inner; while ((inner = locks.TryAcquire(name)) is null) Step(); return inner; } using var h = Enter(); Step();" },
+        { Form.Right, "IDisposable? Enter() { try { return locks.Acquire(name); } catch (LockBusyException) { throw new TimeoutException(); } } using var h = Enter(); Step();" },
+        { Form.Right, "PendingLock<ILockHandle?> Enter() => name is null ? new((ILockHandle)null) : hidden.AcquireAsync(name); using var h = await Enter(); Step();" },
+        { Form.Right, "T Must<T>(Func<T> attempt) => attempt() ?? throw new TimeoutException(); using var h = Must(() => locks.TryAcquire(name)); Step();" },
+        { Form.Right, "T Until<T>(Func<T> attempt) { while (true) if (attempt() is { } got) return got; } using var h = Until(() => locks.TryAcquire(name)); Step();" },
+        { Form.Right, "await using var h = await ((IPipeline<ILockHandle>)hidden).ExecuteAsync(async () => await locks.TryAcquireAsync(name)); await Work();" },
     };
 
     [Theory, MemberData(nameof(Forms))]
