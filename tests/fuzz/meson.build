@@ -47,6 +47,7 @@ fuzz_link = get_option('fuzz') ? ['-fsanitize=fuzzer'] : []
 fuzz_programs = []
 foreach name, parts : fuzz_targets
   program = executable('fuzz_' + name, name + '.c', fuzz_main, parts[1],
+    c_args: name == 'client' ? without_coverage : [],
     link_args: fuzz_link + fuzz_wraps.get(name, []),
     link_with: parts[0],
     include_directories: include_directories('../../cli'),

@@ -17,6 +17,10 @@ import corpus
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 LIMITS = ["-timeout=20", "-rss_limit_mb=2048", "-close_fd_mask=3"]
+# One input of "client" is a whole simulation, with thousands of coverage features. libFuzzer would
+# spend most of its time ranking them, and looking for leaks after each input because Lua frees
+# memory late. LeakSanitizer still checks at exit.
+TARGET_OPTIONS = {"client": ["-entropic=0", "-detect_leaks=0"]}
 
 
 def number(regex, text):
@@ -59,6 +63,7 @@ class Target:
             "-max_len=2048",
             f"-artifact_prefix={self.faults}",
             "-reload=0",
+            *TARGET_OPTIONS.get(self.name, []),
             *([f"-dict={words}"] if os.path.exists(words) else []),
             self.inputs,
         )

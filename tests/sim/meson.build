@@ -4,9 +4,13 @@ lua_dep = dependency('lua5.1', 'lua-5.1', 'lua51', required: false, disabler: tr
 crypto_dep = dependency('libcrypto')
 m_dep = cc.find_library('m', required: false)
 
+# A fuzzer is guided by the coverage of the library. Tracing the simulator too only slows it down.
+without_coverage = get_option('fuzz') ? ['-fno-sanitize=fuzzer-no-link'] : []
+
 fake_redis = static_library('fake_redis',
   'fake_bytes.c', 'fake_db.c', 'fake_hash.c', 'fake_zset.c', 'fake_commands.c',
   'fake_lua.c', 'fake_redis.c',
+  c_args: without_coverage,
   dependencies: [lua_dep, crypto_dep, m_dep])
 
 sim_world = files(
