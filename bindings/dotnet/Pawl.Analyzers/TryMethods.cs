@@ -81,12 +81,15 @@ internal static class TryMethods
             return true;
         var later = method.SourceNodes<SyntaxNode>()
             .Where(node => node.SpanStart >= attempt.Span.End && !node.Ancestors().OfType<CatchClauseSyntax>().Any()).ToList();
-        if (later.Any(node => IsThrow(node) || node is SimpleNameSyntax { Identifier.Text: "Acquire" or "AcquireAsync" }))
+        if (later.Any(node => IsThrow(node) || IsWaitingAcquire(node)))
             return false;
         var isRepeated = method.SourceNodes<StatementSyntax>()
             .Any(loop => loop is WhileStatementSyntax or DoStatementSyntax or ForStatementSyntax && loop.Contains(attempt));
         return later.Any(IsNullResult) || (ReturnsNullable(method) && !isRepeated);
     }
+
+    private static bool IsWaitingAcquire(SyntaxNode node) =>
+        node is InvocationExpressionSyntax call && NameOf(call).StartsWith("Acquire", StringComparison.Ordinal);
 
     private static bool ReturnsNullable(IMethodSymbol method) =>
         method.ReturnType.AwaitedType().NullableAnnotation == NullableAnnotation.Annotated;

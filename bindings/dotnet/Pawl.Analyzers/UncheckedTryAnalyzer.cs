@@ -30,15 +30,20 @@ internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
     private static void Analyze(OperationAnalysisContext context)
     {
         var call = (IInvocationOperation)context.Operation;
-        if (!call.IsTry())
+        if (!call.IsTry() || IsTest(context.ContainingSymbol) || IsHealthCheck(call.EnclosingMethod(context.ContainingSymbol)))
             return;
         var uses = Uses(call, []).ToList();
-        if (uses.Any(use => MayCheck(use, uses)) || !IsFollowedByWork(call, uses))
-            return;
-        // A health check only tests that the store replies, so a busy lock is a success there.
-        if (call.EnclosingMethod(context.ContainingSymbol)?.ReturnType.AwaitedType().Name != "HealthCheckResult")
+        if (!uses.Any(use => MayCheck(use, uses)) && IsFollowedByWork(call, uses))
             context.ReportDiagnostic(Diagnostic.Create(Rule, call.Syntax.GetLocation()));
     }
+
+    /// <summary>A test often holds a lock to make it busy, and its assertions then fail without the lock.</summary>
+    private static bool IsTest(ISymbol member) => member.GetAttributes()
+        .SelectMany(attribute => attribute.AttributeClass.SelfAndBaseTypes())
+        .Any(type => type.Name is "FactAttribute" or "TestAttribute" or "TestCaseAttribute" or "TestMethodAttribute");
+
+    /// <summary>A health check only tests that the store replies, so a busy lock is a success there.</summary>
+    private static bool IsHealthCheck(IMethodSymbol? method) => method?.ReturnType.AwaitedType().Name == "HealthCheckResult";
 
     /// <summary>Follows a handle through local variables, and returns each expression in which it ends.</summary>
     private static IEnumerable<IOperation> Uses(IOperation value, List<ILocalSymbol> followed)
@@ -67,7 +72,7 @@ internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
         IUsingOperation or IExpressionStatementOperation or IAssignmentOperation { Target: IDiscardOperation } => false,
         IConditionalAccessOperation access when IgnoresNull(access) => false,
         IBinaryOperation or IIsPatternOperation => !OnlyGuardsDispose(use.Parent, uses),
-        _ => !use.IsDisposed(),
+        _ => !use.IsDisposed() && !use.Ancestors().Any(IsLogging),
     };
 
     /// <summary>Returns whether the code after <c>handle?.Member</c> continues as it would with the lock.</summary>
@@ -102,13 +107,17 @@ internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
 
     private static bool IsWork(IOperation step) => step switch
     {
-        IInvocationOperation { TargetMethod: var method } =>
-            !step.IsDispose() && method.Name != "ConfigureAwait" && !IsLogOrAssertion(method.ContainingType),
+        IInvocationOperation call when call.IsDispose() || call.TargetMethod.Name == "ConfigureAwait" => false,
+        IInvocationOperation call => !OnlyReports(call) && (call.Parent is IAwaitOperation || !call.Ancestors().Any(IsLogging)),
         // A task that was started earlier, unless it is the acquire itself.
         IAwaitOperation { Operation: not IInvocationOperation } => step.Type?.IsDisposable() != true,
         _ => step is IAssignmentOperation or IIncrementOrDecrementOperation,
     };
 
-    private static bool IsLogOrAssertion(INamedTypeSymbol type) =>
-        type.Name is "Debug" or "Trace" or "Assert" or "Log" or "ILog" || type.Name.Contains("Logger");
+    /// <summary>Returns whether the call logs, asserts, or creates an HTTP response such as <c>Ok()</c>.</summary>
+    private static bool OnlyReports(IInvocationOperation call) =>
+        IsLogging(call) || call.TargetMethod.ContainingType.Name is "Debug" or "Assert" or "ControllerBase" or "Results" or "TypedResults";
+
+    private static bool IsLogging(IOperation step) =>
+        step is IInvocationOperation { TargetMethod.ContainingType.Name: var type } && (type is "Log" or "ILog" || type.Contains("Logger"));
 }

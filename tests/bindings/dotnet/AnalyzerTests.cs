@@ -301,6 +301,8 @@ public sealed class AnalyzerTests
         { Form.Unchecked, "var h = await locks.TryAcquireAsync(name); try { await Work(); } finally { if (h != null) await h.DisposeAsync(); }" },
         { Form.Unchecked, "var h = locks.TryAcquire(name); Step(); if (h is not null) { h.Dispose(); }" },
         { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name); await tasks[0];" },
+        { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name); logger.LogInformation(name, h?.Name); await Work();" },
+        { Form.Unchecked, "IResult Submit() { using var h = locks.TryAcquire(name); return Results.Ok(counter++); }" },
         { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name).AsTask().WaitAsync(Wait); await Work();" },
         { Form.Unchecked, "var request = new LockRequest(name) { MaxHold = Timeout.InfiniteTimeSpan }; using var h = locks.TryAcquire(request); Step();" },
         { Form.Unchecked, "await using var h = await locks.TryAcquireAsync(name); await Work(h?.LostToken ?? default);" },
@@ -359,7 +361,8 @@ public sealed class AnalyzerTests
         { Form.Right, "var h = await locks.TryAcquireAsync(name, Wait); h?.Dispose(); Step();" },
         { Form.Right, "var h = await locks.TryAcquireAsync(name, Wait); if (h != null) await h.DisposeAsync().ConfigureAwait(false); Step();" },
         { Form.Right, "var pending = locks.TryAcquireAsync(name, Wait); await using var h = await pending;" },
-        { Form.Right, "await using var probe = await locks.TryAcquireAsync(name); logger.LogInformation(name);" },
+        { Form.Right, "await using var probe = await locks.TryAcquireAsync(name); logger.LogInformation(name.Trim());" },
+        { Form.Right, "IResult Ping() { using var probe = locks.TryAcquire(name); return Results.Ok(); }" },
         { Form.Right, "try { await locks.TryAcquireAsync(name); Debug.Fail(name); } catch (ArgumentException) { }" },
 
         // The call never returns null for a busy lock, or may not.
@@ -371,6 +374,7 @@ public sealed class AnalyzerTests
         { Form.Right, "IDisposable? Enter() { var inner = locks.TryAcquire(name); if (inner is null) throw new TimeoutException(); return inner; } using var h = Enter(); Step();" },
         { Form.Right, "IDisposable? Enter() { var inner = locks.TryAcquire(name); ArgumentNullException.ThrowIfNull(inner); return inner; } using var h = Enter(); Step();" },
         { Form.Right, "IDisposable? Enter() => name is null ? null : locks.TryAcquire(name) ?? locks.Acquire(name); using var h = Enter(); Step();" },
+        { Form.Right, "IDisposable? Enter() => provider.TryAcquireLock(name) ?? provider.AcquireLock(name); using var h = Enter(); Step();" },
         { Form.Right, "IDisposable? Enter() { if (name is null) return null; ILockHandle inner; while ((inner = locks.TryAcquire(name)) is null) Step(); return inner; } using var h = Enter(); Step();" },
         { Form.Right, "IDisposable? Enter() { try { return locks.Acquire(name); } catch (LockBusyException) { throw new TimeoutException(); } } using var h = Enter(); Step();" },
         { Form.Right, "PendingLock<ILockHandle?> Enter() => name is null ? new((ILockHandle)null) : hidden.AcquireAsync(name); using var h = await Enter(); Step();" },
@@ -397,5 +401,20 @@ public sealed class AnalyzerTests
         var problem = Assert.Single(problems);
         Assert.Equal((id, DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
         Assert.Matches(advice, problem.GetMessage());
+    }
+
+    [Theory]
+    [InlineData("[Xunit.Fact]", false)]
+    [InlineData("[Xunit.Theory]", false)]
+    [InlineData("[HttpPost]", true)]
+    public async Task ATestMayHoldALockWithoutCheckingIt(string attribute, bool warns)
+    {
+        var problems = await AnalyzeAsync($$"""
+            record Orders(ILockProvider locks, Action submit)
+            {
+                {{attribute}} public void Run() { using var held = locks.TryAcquire("k"); submit(); }
+            }
+            """);
+        Assert.Equal(warns ? ["PAWL006"] : [], problems.Select(problem => problem.Id));
     }
 }
