@@ -51,6 +51,8 @@ def test_entry_that_commits_last_is_not_overtaken(start, actor, connect, level):
     server = start(settings={"default_transaction_isolation": level})
     client, slow = actor(f"{server.url}?command_timeout=10s"), connect(server.url)
     client.hold("first", key="other")
+    # The commit must come while the request waits. A retry after 25 ms would have a new snapshot.
+    server.sql("ALTER FUNCTION pawl.wait_for_name SET lock_timeout = '10s'")
     slow.execute(f"SELECT pawl.run_batch(ARRAY[{request('create')}], {NO_DEADLINE_US}, 0, 0, NULL)")
     client.acq("a", wait=1500)
     watcher = connect(server.url)
