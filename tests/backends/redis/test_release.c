@@ -271,7 +271,7 @@ static void close_releases_more_locks_than_fit_in_one_timeout(void **state)
     struct pawl_lock_options opts = lock_options(120000, 60000);
     struct pawl_client *client;
 
-    client_opts.release_timeout_ms = 300;
+    client_opts.release_timeout_ms = slack_ms(300);
     client = open_client(s->url, &client_opts);
     for (size_t i = 0; i < N_OF(done); i++) {
         char key[32];

@@ -38,7 +38,7 @@ class Scale(harness.Case):
             self.assertEqual(holder.got(f"h{i}", limit=60).result, "PAWL_OK")
         # The waiting process also holds locks with short leases.
         for i in range(20):
-            waiter.hold(f"r{i}", f"renewed{i}", lease=1500)
+            waiter.hold(f"r{i}", f"renewed{i}", lease=1500 * SLOW)
         clients = len(self.db.command("CLIENT", "LIST").splitlines())
         memory = int(waiter.query("rss")[0])
         asked = self.cpu_wait()
