@@ -90,6 +90,9 @@ static void *use_openssl_and_report(void *pipe_end)
     if (write(*(int *)pipe_end, "x", 1) != 1)
         _exit(1);
     pawli_openssl_leave();
+    /* Keep running, as the engine thread does. A thread that ends calls OpenSSL's destructor of
+     * thread-local state, which would race with the cleanup. */
+    pause();
     return NULL;
 }
 
