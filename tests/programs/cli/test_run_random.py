@@ -9,7 +9,8 @@ import subprocess
 import threading
 import time
 
-from clitest import SLOW, await_true, held, supervisor_of, parent_of, read_file, started
+import redis_format
+from clitest import SLOW, await_true, held, parent_of, read_file, started
 
 SECONDS = 120 if os.environ.get("PAWL_TEST_FULL") == "1" else 15
 SEED = int(os.environ.get("PAWL_TEST_SEED") or random.randrange(1 << 32))
@@ -55,14 +56,21 @@ def run_repeatedly(redis, top, dice, end, stuck):
                 return
 
 
-def signal_holder(redis, dice):
-    """Signal only one process of a run: the guarantee needs the other one."""
-    with contextlib.suppress(ProcessLookupError, FileNotFoundError, AttributeError):
-        pid = supervisor_of(redis)
-        pid = dice.choice((pid, parent_of(pid)))
+def signal_holder(redis, dice, killed):
+    """Signal only one process of a run: the guarantee needs the other one.
+
+    `killed` has the supervisor PIDs of the runs that have already lost one of their two processes.
+    """
+    info = redis_format.holder_info(redis, "k")
+    if not info or (supervisor := int(info[1])) in killed:
+        return
+    with contextlib.suppress(ProcessLookupError, FileNotFoundError):
+        pid = dice.choice((supervisor, parent_of(supervisor)))
         sig = dice.choice((signal.SIGSTOP, signal.SIGSTOP, signal.SIGTERM, signal.SIGKILL))
         os.kill(pid, sig)
-        if sig == signal.SIGSTOP:
+        if sig == signal.SIGKILL:
+            killed.add(supervisor)
+        elif sig == signal.SIGSTOP:
             time.sleep(dice.random() * 3 * LEASE_S)
             os.kill(pid, signal.SIGCONT)
 
@@ -70,7 +78,7 @@ def signal_holder(redis, dice):
 def test_random_faults_cause_no_overlap_or_leftover_process(redis, top):
     print(f"seed {SEED}")
     dice = random.Random(SEED)
-    stuck = []
+    stuck, killed = [], set()
     end = time.monotonic() + SECONDS
     threads = [
         threading.Thread(
@@ -83,7 +91,7 @@ def test_random_faults_cause_no_overlap_or_leftover_process(redis, top):
     while time.monotonic() < end:
         time.sleep(dice.random() * LEASE_S / 2)
         if dice.random() < 0.7:
-            signal_holder(redis, dice)
+            signal_holder(redis, dice, killed)
         else:
             redis.pause()
             time.sleep(dice.random() * 1.5 * LEASE_S)
