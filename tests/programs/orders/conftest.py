@@ -20,7 +20,8 @@ def db(request, tmp_path):
     """The --db option for each database."""
     if request.param == "sqlite":
         return f"--db=sqlite:{tmp_path}/orders.db"
-    return f"--db={request.getfixturevalue('postgres').url}"
+    # On a busy machine, a burst of new connections takes longer than the default of 2 s.
+    return f"--db={request.getfixturevalue('postgres').url}?connect_timeout=20"
 
 
 @pytest.fixture

@@ -44,8 +44,9 @@ def test_only_the_url_depends_on_the_store(store, start):
 
 
 def test_flash_sale_does_not_oversell(db, start):
+    settings = db, "--stock=hot=5", "--db-busy-ms=20000", "--wait-ms=20000"
     for options in ([], ["--no-lock"]):
-        instances = [start(db, "--stock=hot=5", "--db-busy-ms=20000", *options) for _ in range(2)]
+        instances = [start(*settings, *options) for _ in range(2)]
         replies = submit_at_once(instances, [f"{options}{i // 2}" for i in range(200)], sku="hot")
         assert Counter(reply.outcome for reply in replies) == {
             "created": 5,
