@@ -31,7 +31,7 @@ LEFT_OUT_OF_CORE = """
 These were the core tests. Left out: the browser, third-party frameworks, proxies, other compilers,
 packaging, most of ASP.NET Core, each store's own failures, the platform layer, the simulator, the
 models, the fuzz corpora and fault injection. ./dev test --all installs their packages and runs them.
-./dev test --overload runs the flash sales.
+./dev test --overload runs the flash sales and the largest crowds.
 """
 
 

@@ -34,6 +34,8 @@ CASES = [case for case in ALL_CASES if case not in SECURE_CASES]
 # A waiter keeps its place only if its heartbeats, which queue behind a burst of releases, are less
 # than 1.5 s apart. On a busy machine, the proxy that is emulated in Python is too slow for that.
 CROWD_CASES = [case for case in CASES if case.startswith("load_crowd_")]
+# Beside other tests, a store can fall so far behind this crowd that an inspection times out.
+OVERLOAD_CASE = "load_crowd_keeps_the_permits_that_are_freed_at_once"
 
 
 def run_case(store, case, program=PROGRAM):
@@ -75,7 +77,13 @@ def result_of(request):
         pool.shutdown(cancel_futures=True)
 
 
-@pytest.mark.parametrize("case", CASES)
+@pytest.mark.parametrize(
+    "case",
+    [
+        pytest.param(case, marks=pytest.mark.overload if case == OVERLOAD_CASE else ())
+        for case in CASES
+    ],
+)
 def test_store(result_of, case):
     code, output = result_of(case)
     print(output)
