@@ -45,6 +45,7 @@ LONG_OUTAGE_S = 40  # longer than the default lease
 EVENT_JITTER_S = 0.02
 SLOW_REPLY_S = 1
 LOST_REPLY_SHARE = 0.1
+LINK_PRIORITY = 10  # in nice levels above the other processes
 SETTLE_S = 100  # enough for a failover, a recovery period and a lease
 
 SINGLE_EVENTS = ["outage", "restart", "slow", "lost-reply", "sigterm", "sigkill"]
@@ -165,12 +166,16 @@ class Trial(contextlib.ExitStack):
         self.store = self.enter_context(create())
         self.victims = find_victims(self.store)[:2]
         nft("add table ip links; add chain ip links c { type nat hook output priority -100; }")
+        # A starved link accepts connections more slowly than its clients time out and reconnect,
+        # and then an outage never ends. The threads of the links inherit this thread's priority.
+        os.nice(-LINK_PRIORITY)
         for server in self.store.members:
             self.links.append(self.enter_context(FaultyLink(server.port)))
             nft(
                 f"add rule ip links c meta skgid {FIRST_GROUP} "
                 f"tcp dport {server.port} redirect to {self.links[-1].port}"
             )
+        os.nice(LINK_PRIORITY)
 
     def spawn_host(self, number):
         port = free_port()
