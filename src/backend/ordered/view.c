@@ -13,6 +13,7 @@
 #include "backend/ordered/recipe.h"
 #include "backend/ordered/record.h"
 #include "core/lock_name.h"
+#include "core/wait_policy.h"
 #include "net/loop.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
@@ -369,6 +370,13 @@ static void notify_new_waiters(struct pawli_view *view)
     view->has_new_waiters = false;
 }
 
+/* Only after a recent reply may new waiters be told that the lock is busy. The engine takes that
+ * report as a sign that the store is replying, and would mistake an outage for a busy lock. */
+static bool has_recent_reply(const struct pawli_view *view)
+{
+    return pawli_boot_ns() - MAX(view->listed_ns, view->store->replied_ns) <= PAWLI_STALLED_NS;
+}
+
 /* Runs after each change and when a poll is due. Grants the lock to the waiters at the front. For
  * the remaining waiters, it starts watches or requests a new list. */
 static void update_view(struct pawli_timer *timer)
@@ -376,7 +384,11 @@ static void update_view(struct pawli_timer *timer)
     struct pawli_view *view = PAWLI_CONTAINER(timer, struct pawli_view, timer);
     int64_t poll_ns = view->listed_ns + POLL_INTERVAL_NS;
     size_t own = view->n_entries > 0 ? grant_front_waiters(view) : 0;
+    bool blocks_new_waiters = own < view->n_entries && view->has_new_waiters;
+    bool may_notify = has_recent_reply(view);
 
+    if (blocks_new_waiters && !may_notify && !view->is_listing)
+        view->is_stale = true;
     if (view->list_again_ns != 0)
         poll_ns = MIN(poll_ns, view->listed_ns + view->list_again_ns);
     if (pawli_boot_ns() < poll_ns) {
@@ -399,7 +411,7 @@ static void update_view(struct pawli_timer *timer)
 
         first->notify(first, PAWLI_WAITER_MUST_LIST);
     }
-    if (own < view->n_entries && view->has_new_waiters)
+    if (blocks_new_waiters && may_notify)
         notify_new_waiters(view);
 }
 

@@ -12,6 +12,7 @@
 
 #include "backend/ordered/record.h"
 #include "core/result.h"
+#include "core/wait_policy.h"
 #include "engine/admission.h"
 #include "engine/context.h"
 #include "world.h"
@@ -267,6 +268,12 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
 
 static void on_waiting(struct pawli_hold *hold)
 {
+    int64_t cut_ns = job_of(hold)->client->cut_ns;
+
+    /* Admission control takes the first report of a hold as a sign that the store is replying. */
+    if (job_of(hold)->queued_ns == 0)
+        CHECK(cut_ns == 0 || world.now_ns - cut_ns <= PAWLI_STALLED_NS,
+              "only a recent reply makes a waiter wait");
     pawli_admission_set_blocked(&job_of(hold)->admission);
     if (job_of(hold)->queued_ns == 0 && !hold->try_once)
         job_of(hold)->queued_ns = world.now_ns;
@@ -918,6 +925,26 @@ static void wait_that_times_out_during_the_owners_minimum_hold_is_finished(void 
 }
 
 /* The waiter's entry expires during the freeze, and the event that wakes it arrives afterwards. */
+/* The client is paused just after its second waiter has queued, and may be cut off meanwhile. */
+static void new_waiter_is_told_to_wait_only_after_a_recent_reply(void **state)
+{
+    (void)state;
+    for (int is_cut = 0; is_cut < 2; is_cut++) {
+        start(0, (struct settings){ .n_clients = 2, .delay_max_ns = MS });
+        (void)enqueue(0, NULL);
+        struct client *client = enqueue(1, NULL)->client;
+        struct job *waiter = job_start(job_new(1, 0, MS));
+        while (client->store.n_waiters < 2)
+            world_run(1);
+        if (is_cut)
+            client_cut(client);
+        world.now_ns += 2 * PAWLI_STALLED_NS;
+        world_run(20 * MS);
+        assert_int_equal(waiter->queued_ns == 0, is_cut);
+        stop();
+    }
+}
+
 static void frozen_waiter_is_not_granted_an_expired_entry(void **state)
 {
     (void)state;
@@ -1396,6 +1423,7 @@ int main(void)
         cmocka_unit_test(handoff_after_a_long_wait_has_the_full_lease),
         cmocka_unit_test(wait_timeout_does_not_interrupt_the_write_after_a_handoff),
         cmocka_unit_test(wait_that_times_out_during_the_owners_minimum_hold_is_finished),
+        cmocka_unit_test(new_waiter_is_told_to_wait_only_after_a_recent_reply),
         cmocka_unit_test(frozen_waiter_is_not_granted_an_expired_entry),
         cmocka_unit_test(writes_that_prove_no_lease_are_repeated_slowly),
         cmocka_unit_test(detached_hold_is_released_while_an_older_reply_is_on_its_way),
