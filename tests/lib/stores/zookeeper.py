@@ -49,9 +49,9 @@ class Server(Member):
             self.mode,
         )
 
-    def command(self, word):
+    def command(self, word, timeout_s=START_TIMEOUT_S):
         """Run a four-letter command and return its output."""
-        with socket.create_connection(("127.0.0.1", self.port), timeout=1) as connection:
+        with socket.create_connection(("127.0.0.1", self.port), timeout=timeout_s) as connection:
             connection.sendall(word.encode())
             with connection.makefile(encoding="utf-8") as reply:
                 return reply.read()
@@ -59,7 +59,7 @@ class Server(Member):
     def mode(self):
         """Return "standalone", "leader" or "follower", or "" if the server is not serving."""
         with contextlib.suppress(OSError):
-            return self.command("srvr").partition("Mode: ")[2].partition("\n")[0]
+            return self.command("srvr", timeout_s=1).partition("Mode: ")[2].partition("\n")[0]
         return ""
 
     def traffic(self):
