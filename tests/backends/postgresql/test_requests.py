@@ -345,6 +345,12 @@ def test_release_skips_waiters_that_have_timed_out(one):
 
 
 @pytest.mark.parametrize("kind", [SHARED, TWO_PERMITS], ids=str)
+def test_release_skips_only_exclusive_waiters_for_their_timeout(one, kind):
+    holder, late = one.create(), one.create(kind, wait_ms=0)
+    assert tokens(one.send("remove", holder).entries) == [late.token]
+
+
+@pytest.mark.parametrize("kind", [SHARED, TWO_PERMITS], ids=str)
 def test_release_skips_no_other_holder(one, kind):
     first, second = (one.create(kind, wait_ms=0) for _ in range(2))
     one.send("remove", first)

@@ -768,15 +768,19 @@ BEGIN
     RETURN true;
 END $$;
 
--- Returns whether a waiter gives up before it could use the lock. Under heavy contention the
--- removals of waiters that have timed out are often still on the way, and handing the lock to each
--- of them can take so long that no waiter gets it in time. Once the lock has come too late for one
--- waiter (is_late), 100 ms are not enough either, provided that the next waiter needs the place.
+-- Returns whether an exclusive waiter gives up before it could use the lock. Under heavy contention
+-- the removals of waiters that have timed out are often still on the way, and handing the lock to
+-- each of them can take so long that no waiter gets it in time. Once the lock has come too late for
+-- one waiter (is_late), 100 ms are not enough either, provided that the next one needs the place.
 CREATE OR REPLACE FUNCTION pawl.is_too_late(e pawl.entry, b pawl.batch, is_late boolean)
 RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    IF is_late AND e.mode <> 1 AND e.timeout_at > b.now
-       AND e.timeout_at <= b.now + interval '100 ms' THEN
+    -- Readers and the waiters of a semaphore are left to remove their own rows. Under overload,
+    -- skipping them lowers the grant rate and delays refusals by seconds (./dev bench flash_sale).
+    IF e.mode <> 0 THEN
+        RETURN false;
+    END IF;
+    IF is_late AND e.timeout_at > b.now AND e.timeout_at <= b.now + interval '100 ms' THEN
         RETURN EXISTS (SELECT FROM pawl.first_row(e.name, e.token + 1)
                        WHERE timeout_at IS NULL OR timeout_at > b.now);
     END IF;
