@@ -76,6 +76,11 @@ class Case(unittest.TestCase):
         self.assertLessEqual(value, wanted)
         self.assertGreater(value, wanted - by)
 
+    def near_after_conversion(self, ttl_ms, wanted, started_us):
+        """A script that converts a plain record can add the time that it has run to the TTL."""
+        elapsed_ms = (now_us() - started_us) // 1000
+        self.near(ttl_ms, wanted + elapsed_ms, by=2000 + elapsed_ms)
+
     def check_invariants(self):
         """One owner, a count equal to the number of hold ids, and a TTL on every key."""
         if self.command("EXISTS", "k"):
@@ -221,10 +226,11 @@ class Acquire(Case):
             self.command("DEL", "k")
             self.s.acquire()
             self.command("PERSIST", "k")
+            started = now_us()
             reply = self.s.acquire(number, owner=owner)
             left = reply[4 if reply[0] == 0 else 2]
-            self.near(left, 30000)
-            self.near(self.s.pttl(), 30000)
+            self.near_after_conversion(left, 30000, started)
+            self.near_after_conversion(self.s.pttl(), 30000, started)
 
     def test_ttl_above_the_longest_lease_is_repaired(self):
         self.s.acquire()
@@ -644,8 +650,9 @@ class Renew(Case):
         token = self.s.acquire(lease=30000)[2]
         for lease in (30000, 10000):
             self.command("PERSIST", "k")
+            started = now_us()
             self.s.renew(("k", token, lease))
-            self.near(self.s.pttl(), 30000)
+            self.near_after_conversion(self.s.pttl(), 30000, started)
 
     def test_delayed_renewal_does_not_renew_a_later_grant_of_its_hold_id(self):
         token = self.s.acquire()[2]
@@ -864,8 +871,9 @@ class Force(Case):
     def test_a_revoked_lock_ends_even_if_persisted(self):
         self.s.acquire()
         self.command("PERSIST", "k")
+        started = now_us()
         self.s.force()
-        self.near(self.s.pttl(), 30000)
+        self.near_after_conversion(self.s.pttl(), 30000, started)
 
     def test_foreign_lock_requires_both_flags(self):
         for put in (("SET", "k", "v"), ("HSET", "k", "somebody", 1)):
