@@ -26,6 +26,13 @@ def new_entry(kind=EXCLUSIVE):
     return Entry(secrets.token_hex(16), 0, 0, *kind, 0)
 
 
+def format_request(op, entry, lease_ms=HOUR_MS, min_token=0, wait_ms=""):
+    return (
+        f"({op},k,{min_token},t,{entry.id},{entry.token},{entry.version},"
+        f"{lease_ms},{entry.mode},{entry.permits},value,{wait_ms})"
+    )
+
+
 def parse_reply(line):
     (status, min_token), *rows = (part.split() for part in line.split(";"))
     return Reply(status, int(min_token), [Entry(row[0], *map(int, row[1:6])) for row in rows])
@@ -63,15 +70,21 @@ class Session:
         self.epoch = int(header.split()[1])
         return [parse_reply(line) for line in lines]
 
-    def send(self, op, entry, lease_ms=HOUR_MS, min_token=0, wait_ms=""):
-        (reply,) = self.run_batch(
-            f"({op},k,{min_token},t,{entry.id},{entry.token},{entry.version},"
-            f"{lease_ms},{entry.mode},{entry.permits},value,{wait_ms})"
-        )
+    def send(self, op, entry, **options):
+        (reply,) = self.run_batch(format_request(op, entry, **options))
         return reply
 
     def create(self, kind=EXCLUSIVE, **options):
         return self.send("create", new_entry(kind), **options).entries[-1]
+
+    def create_overdue(self, kind):
+        """A row whose wait timed out a second ago."""
+        entry = self.create(kind, wait_ms=0)
+        self.sql(
+            "UPDATE pawl.entry SET timeout_at = timeout_at - interval '1 s' WHERE token = %s",
+            entry.token,
+        )
+        return entry
 
     def queue(self, min_token=0):
         return self.send("list", new_entry(), min_token=min_token).entries
@@ -345,20 +358,28 @@ def test_release_skips_waiters_that_have_timed_out(one):
 
 
 @pytest.mark.parametrize("kind", [SHARED, TWO_PERMITS], ids=str)
-def test_release_skips_only_exclusive_waiters_for_their_timeout(one, kind):
-    holder, late = one.create(), one.create(kind, wait_ms=0)
-    assert tokens(one.send("remove", holder).entries) == [late.token]
+def test_release_gives_other_waiters_time_to_remove_their_rows(one, kind):
+    """The requests of one batch run at the same time, however slow the machine is."""
+    holder, late = one.create(), new_entry(kind)
+    one.run_batch(format_request("create", late, wait_ms=0), format_request("remove", holder))
+    assert [entry.id for entry in one.queue()] == [late.id]
+
+
+@pytest.mark.parametrize("kind", [SHARED, TWO_PERMITS], ids=str)
+def test_release_skips_other_waiters_a_second_after_their_timeout(one, kind):
+    holder, _, patient = one.create(), one.create_overdue(kind), one.create()
+    assert tokens(one.send("remove", holder).entries) == tokens(one.queue()) == [patient.token]
 
 
 @pytest.mark.parametrize("kind", [SHARED, TWO_PERMITS], ids=str)
 def test_release_skips_no_other_holder(one, kind):
-    first, second = (one.create(kind, wait_ms=0) for _ in range(2))
+    first, second = (one.create_overdue(kind) for _ in range(2))
     one.send("remove", first)
     assert tokens(one.queue()) == [second.token]
 
 
 def test_leaving_waiter_skips_no_holder(one):
-    first, holder, waiter = one.create(SHARED), one.create(SHARED, wait_ms=0), one.create()
+    first, holder, waiter = one.create(SHARED), one.create_overdue(SHARED), one.create()
     one.send("remove", first)
     one.send("remove", waiter, wait_ms=0)
     assert tokens(one.queue()) == [holder.token]

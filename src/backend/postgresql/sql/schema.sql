@@ -768,17 +768,18 @@ BEGIN
     RETURN true;
 END $$;
 
--- Returns whether an exclusive waiter gives up before it could use the lock. Under heavy contention
--- the removals of waiters that have timed out are often still on the way, and handing the lock to
--- each of them can take so long that no waiter gets it in time. Once the lock has come too late for
--- one waiter (is_late), 100 ms are not enough either, provided that the next one needs the place.
+-- Returns whether a waiter gives up before it could use the lock. Under heavy contention the
+-- removals of waiters that have timed out are often still on the way, and handing the lock to each
+-- of them can take so long that no waiter gets it in time. Once the lock has come too late for one
+-- waiter (is_late), 100 ms are not enough either, provided that the next waiter needs the place.
 CREATE OR REPLACE FUNCTION pawl.is_too_late(e pawl.entry, b pawl.batch, is_late boolean)
 RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
-    -- Readers and the waiters of a semaphore are left to remove their own rows. Under overload,
-    -- skipping them lowers the grant rate and delays refusals by seconds (./dev bench flash_sale).
+    -- Readers and the waiters of a semaphore get time to remove their own rows. Under overload,
+    -- skipping them at once lowers the grant rate and delays refusals by seconds. A row that stays
+    -- longer belongs to a client that is frozen, or has died unnoticed.
     IF e.mode <> 0 THEN
-        RETURN false;
+        RETURN e.timeout_at <= b.now - interval '1 s';
     END IF;
     IF is_late AND e.timeout_at > b.now AND e.timeout_at <= b.now + interval '100 ms' THEN
         RETURN EXISTS (SELECT FROM pawl.first_row(e.name, e.token + 1)
