@@ -287,6 +287,7 @@ static void close_while_busy(struct fixture *fx)
     struct pawl_lock *held = checked_acquire(fx, fx->peer, NULL, 0);
     struct pawl_lock_options opts = lock_options(fx->lease_ms, fx->wait_ms);
     struct pawl_lock *other = NULL;
+    char other_key[sizeof fx->key + sizeof ".other"];
     struct done done = { 0 };
     struct done more = { 0 };
     int64_t asked_ms = now_ms();
@@ -294,8 +295,10 @@ static void close_while_busy(struct fixture *fx)
 
     if (held == NULL)
         return;
+    /* A fault can prevent the release. With a fixed name, the next run would find the lock busy. */
+    snprintf(other_key, sizeof other_key, "%s.other", fx->key);
     id = start_acquire(fx, &done);
-    if (check_result(fx, pawl_lock_acquire(fx->client, "other", &opts, &other), 0))
+    if (check_result(fx, pawl_lock_acquire(fx->client, other_key, &opts, &other), 0))
         (void)pawl_lock_extend_async(other, fx->lease_ms, on_done, &more);
     (void)TIMED(fx, fx->opts.release_timeout_ms, (pawl_client_close(fx->client), 0));
     fx->client = NULL;
