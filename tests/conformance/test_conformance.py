@@ -34,8 +34,11 @@ CASES = [case for case in ALL_CASES if case not in SECURE_CASES]
 # A waiter keeps its place only if its heartbeats, which queue behind a burst of releases, are less
 # than 1.5 s apart. On a busy machine, the proxy that is emulated in Python is too slow for that.
 CROWD_CASES = [case for case in CASES if case.startswith("load_crowd_")]
-# Beside other tests, a store can fall so far behind this crowd that an inspection times out.
-OVERLOAD_CASE = "load_crowd_keeps_the_permits_that_are_freed_at_once"
+# Beside other tests, a store can fall so far behind these crowds that a request times out.
+OVERLOAD_CASES = [
+    "load_crowd_keeps_the_permits_that_are_freed_at_once",
+    "load_readers_of_a_free_lock_are_not_busy_after_the_shortest_wait",
+]
 
 
 def run_case(store, case, program=PROGRAM):
@@ -80,7 +83,7 @@ def result_of(request):
 @pytest.mark.parametrize(
     "case",
     [
-        pytest.param(case, marks=pytest.mark.overload if case == OVERLOAD_CASE else ())
+        pytest.param(case, marks=pytest.mark.overload if case in OVERLOAD_CASES else ())
         for case in CASES
     ],
 )
