@@ -152,6 +152,8 @@ class CutAtTheRecordsRelease(Proxy):
     """Starts a partition at the release of the record, before or after the server has run it."""
 
     def __init__(self, redis, is_delivered):
+        # Load the scripts, or the server would answer the release with NOSCRIPT and not run it.
+        pawl(redis, *CRON, "other", "--", "true", code=0)
         self.is_delivered = is_delivered
         self.was_cut = threading.Event()
         super().__init__(redis.socket)
