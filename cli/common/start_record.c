@@ -57,14 +57,22 @@ static int find_owners_record(const struct start_record *record, const char *nam
     return rc == PAWL_OK && !is_found ? PAWL_ENOTLOCKED : rc;
 }
 
-/* Looks for the proof of an earlier start, after the record was busy. Returns PAWL_EBUSY or an
- * error. */
-static int explain_busy(struct start_record *record, const char *name)
+/* The record of a shared lock or a semaphore can have several holders. */
+static bool has_room(const struct pawl_lock_info *info, enum pawl_mode mode)
+{
+    return info->mode == mode &&
+           (mode == PAWL_MODE_SHARED || info->n_holders < (size_t)info->limit);
+}
+
+/* Returns PAWL_OK if no record is in the way. Otherwise looks for the proof of an earlier start,
+ * and returns PAWL_EBUSY or an error. */
+static int inspect_record(struct start_record *record, const char *name)
 {
     const char *owner = pawl_owner_text(record->options.owner);
     struct pawl_lock_info *info = NULL;
     int rc = pawl_inspect(record->client, name, &info);
-    bool is_proof = rc == PAWL_OK && is_complete(info);
+    bool is_busy = rc == PAWL_OK && !has_room(info, record->options.mode);
+    bool is_proof = is_busy && is_complete(info);
 
     /* This run may have written the record itself, by a release whose reply was lost. */
     for (size_t i = 0; is_proof && i < info->holders_len; i++)
@@ -73,7 +81,9 @@ static int explain_busy(struct start_record *record, const char *name)
     if (is_proof)
         record->earlier_start = min_hold_text(record->job_name, info->holders[0]);
     pawl_lock_info_free(info);
-    return is_failure(rc) ? rc : PAWL_EBUSY;
+    if (is_failure(rc))
+        return rc;
+    return is_busy ? PAWL_EBUSY : PAWL_OK;
 }
 
 /* Revoking a lock cancels its minimum hold time, even if the release is still on its way. */
@@ -105,13 +115,26 @@ int start_record_write(struct start_record *record)
     rc = revoke_own_record(record, name);
     if (rc == PAWL_OK)
         rc = pawl_lock_acquire(record->client, name, &options, &lock);
+    if (rc == PAWL_EBUSY) {
+        rc = inspect_record(record, name);
+        return rc == PAWL_OK ? PAWL_EBUSY : rc;
+    }
     if (rc != PAWL_OK)
-        return rc == PAWL_EBUSY ? explain_busy(record, name) : rc;
+        return rc;
     record->token = pawl_lock_token(lock);
     rc = pawl_lock_release(lock);
     pawl_lock_free(lock);
     /* The minimum hold does not apply while another hold of the owner is left. */
     return rc == PAWL_STILL_HELD ? PAWL_EBUSY : rc;
+}
+
+int start_record_check(struct start_record *record)
+{
+    const char *name = record_name(record->job_name);
+    int rc = revoke_own_record(record, name);
+
+    record->earlier_start = NULL;
+    return rc == PAWL_OK ? inspect_record(record, name) : rc;
 }
 
 void start_record_cancel(struct start_record *record)

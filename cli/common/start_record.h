@@ -34,6 +34,9 @@ struct start_record {
  * confirmed the record; only then may the job start. After any other result, the call may be
  * repeated. */
 int start_record_write(struct start_record *record);
+/* Deletes what start_record_write() has written, and checks whether a record could be written now.
+ * Returns PAWL_OK if so, PAWL_EBUSY or an error. The caller need not hold the job's lock. */
+int start_record_check(struct start_record *record);
 /* Tries to delete what start_record_write() has written, because the job will not start. */
 void start_record_cancel(struct start_record *record);
 

@@ -29,11 +29,14 @@
 #define KILL_WARNING_NS (2000 * NS_PER_MS)
 #define LEFTOVER_DRAIN_NS (1000 * NS_PER_MS)
 #define RECORD_RETRY_NS (200 * NS_PER_MS)
+#define RECORD_POLL_NS (1000 * NS_PER_MS)
 
 enum supervisor_state {
     SUPERVISOR_ACQUIRING,
     SUPERVISOR_PAUSED,    /* pawl was suspended while it waited, and has left the wait queue */
-    SUPERVISOR_RECORDING, /* the lock is held, and the job waits for its start record */
+    SUPERVISOR_RECORDING, /* the lock is held, and the start record is written next */
+    SUPERVISOR_DELAYED,   /* waiting until the record can be written; the lock may be held */
+    SUPERVISOR_RECORDED,  /* the store has confirmed the record, and the job starts next */
     SUPERVISOR_RUNNING,
     SUPERVISOR_STOPPING,  /* SIGTERM was sent, and SIGKILL follows */
     SUPERVISOR_LINGERING, /* the job has exited, but some descendants have not */
@@ -65,8 +68,7 @@ struct supervisor {
     bool release_confirmed;
 
     struct start_record record; /* used only with --min-hold */
-    int64_t record_due_ns;      /* when the next step of SUPERVISOR_RECORDING runs */
-    bool is_recorded;
+    int64_t record_due_ns;      /* when continue_recording() takes its next step */
     bool record_delay_reported;
 
     pid_t job;       /* 0 before the job starts and after it is reaped */
@@ -143,10 +145,15 @@ static bool needs_lease(const struct supervisor *s)
     return s->state == SUPERVISOR_RUNNING || (s->state == SUPERVISOR_LINGERING && s->kill_ns == 0);
 }
 
+static bool is_recording(const struct supervisor *s)
+{
+    return s->state == SUPERVISOR_RECORDING || s->state == SUPERVISOR_DELAYED ||
+           s->state == SUPERVISOR_RECORDED;
+}
+
 static bool is_waiting(const struct supervisor *s)
 {
-    return s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED ||
-           s->state == SUPERVISOR_RECORDING;
+    return s->state == SUPERVISOR_ACQUIRING || s->state == SUPERVISOR_PAUSED || is_recording(s);
 }
 
 static bool has_processes(const struct supervisor *s)
@@ -303,7 +310,7 @@ static void check_deadlines(struct supervisor *s)
 
     if (!has_processes(s)) {
         publish_deadline(s, 0);
-        set_timer(s->timer, s->state == SUPERVISOR_RECORDING ? s->record_due_ns : 0);
+        set_timer(s->timer, is_recording(s) ? s->record_due_ns : 0);
         return;
     }
     if (left > 0)
@@ -428,94 +435,142 @@ static void start_waiting(struct supervisor *s)
         lock_request_start(&s->request);
 }
 
+/* A nested run, or one with --owner, must not revoke its lock: that would also end the holds of the
+ * owner's other processes. */
+static bool may_revoke(const struct supervisor *s)
+{
+    return !s->record.is_reentry && s->run->lock.owner == NULL;
+}
+
 /* Releases the lock of a job that has not started. A plain release would begin the minimum hold,
  * and other hosts would then skip a job that nobody has run. Revoking the lock cancels that time.
- * If it cannot be revoked, the lock is left to expire. */
-static void release_unused_lock(struct supervisor *s)
+ * After an error, the supervisor still has its handle. */
+static int revoke_unused_lock(struct supervisor *s)
 {
-    /* Revoking would also end the holds of the owner's other processes. */
-    bool may_revoke = !s->record.is_reentry && s->run->lock.owner == NULL;
+    int rc = pawl_force_release(s->request.client, s->run->lock.name, pawl_lock_token(s->lock), 0);
 
-    if (may_revoke && !is_failure(pawl_force_release(s->request.client, s->run->lock.name,
-                                                     pawl_lock_token(s->lock), 0))) {
-        (void)pawl_lock_release(s->lock);
-        pawl_lock_free(s->lock);
-    } else {
-        (void)pawl_lock_detach(s->lock, NULL, 0);
-    }
+    if (is_failure(rc))
+        return rc;
+    /* The next acquire would otherwise report at once that the store is slow to grant the lock. */
+    s->request.wait_reported = true;
+    (void)pawl_lock_release(s->lock);
+    pawl_lock_free(s->lock);
     s->lock = NULL;
+    return PAWL_OK;
 }
 
 /* Reports why the start was not recorded, and returns the exit code. */
 static int report_record_failure(struct supervisor *s, int result)
 {
-    const char *name = s->run->lock.display_name;
+    const char *what =
+        format_text(_("%s: the job did not start, because its start could not be recorded"),
+                    s->run->lock.display_name);
 
     if (s->record.earlier_start != NULL) {
         s->request.busy_reason = s->record.earlier_start;
         return report_acquire_failure(s, PAWL_EBUSY);
     }
-    result = print_failure(
-        format_text(_("%s: the job did not start, because its start could not be recorded"), name),
-        result);
+    if (result != PAWL_EBUSY)
+        return print_failure(what, result);
     /* Nobody is known to have started the job, so this must not look like an ordinary skip. */
-    return result == EXIT_BUSY ? EXIT_REFUSED : result;
+    print_error("%s: %s", what, result_text(result));
+    return EXIT_REFUSED;
+}
+
+/* Schedules another step after one that has failed with @result, or ends the run. */
+static void delay_start(struct supervisor *s, int result)
+{
+    const char *earlier_start = s->record.earlier_start;
+    bool is_final = earlier_start != NULL ? lock_request_remaining_ms(&s->request) == 0
+                                          : !lock_request_may_retry(&s->request, result);
+
+    if (is_final) {
+        s->code = report_record_failure(s, result);
+        return;
+    }
+    s->record_due_ns =
+        boot_ns() + (s->state == SUPERVISOR_DELAYED ? RECORD_POLL_NS : RECORD_RETRY_NS);
+    if (!s->record_delay_reported)
+        print_notice(_("waiting to record the start of '%s': %s"), s->run->lock.display_name,
+                     earlier_start != NULL ? earlier_start : result_text(result));
+    s->record_delay_reported = true;
 }
 
 static void try_to_record(struct supervisor *s)
 {
     int rc = start_record_write(&s->record);
-    bool is_final = s->record.earlier_start != NULL ? lock_request_remaining_ms(&s->request) == 0
-                                                    : !lock_request_may_retry(&s->request, rc);
 
-    if (rc != PAWL_OK && is_final) {
-        s->code = report_record_failure(s, rc);
-        return;
+    if (rc == PAWL_OK) {
+        s->state = SUPERVISOR_RECORDED;
+    } else {
+        s->state = may_revoke(s) ? SUPERVISOR_DELAYED : SUPERVISOR_RECORDING;
+        delay_start(s, rc);
     }
     /* A lease that is never renewed must not be used up before the job starts. If this fails, the
      * job is stopped before the shorter lease ends. */
-    if (s->run->no_renew)
+    if (s->run->no_renew && s->code < 0)
         (void)pawl_lock_extend(s->lock, pawl_lock_lease_ms(s->lock));
-    s->is_recorded = rc == PAWL_OK;
-    if (s->is_recorded)
-        return;
-    s->record_due_ns = boot_ns() + RECORD_RETRY_NS;
-    if (!s->record_delay_reported)
-        print_notice(_("waiting to record the start of '%s': %s"), s->run->lock.display_name,
-                     s->record.earlier_start != NULL ? s->record.earlier_start : result_text(rc));
-    s->record_delay_reported = true;
+}
+
+/* Acquires the lock again as soon as the record can be written. The maximum hold time counts from
+ * the grant, so a job that started under the old grant would lack the time of this wait. Keeping
+ * the lock until then lets the other waiters keep their order, and only one of them polls. */
+static void wait_for_record(struct supervisor *s)
+{
+    int rc = start_record_check(&s->record);
+
+    if (rc == PAWL_OK && s->lock != NULL)
+        rc = revoke_unused_lock(s);
+    else if (rc == PAWL_OK && !lock_request_may_retry(&s->request, PAWL_EBUSY))
+        rc = PAWL_EBUSY;
+    if (rc == PAWL_OK)
+        start_waiting(s);
+    else
+        delay_start(s, rc);
+}
+
+/* Gives up the record and the lock of a job that cannot start now, and then waits for the lock
+ * again or ends the run. A lock that cannot be revoked is left to expire. */
+static void abandon_start(struct supervisor *s, int lock_status)
+{
+    start_record_cancel(&s->record);
+    if (s->lock != NULL && (!may_revoke(s) || revoke_unused_lock(s) != PAWL_OK))
+        (void)pawl_lock_detach(s->lock, NULL, 0);
+    s->lock = NULL;
+    /* The wait for a record can outlast the maximum hold time. A new grant has that time again. */
+    if (lock_status == PAWL_EXPIRING && may_revoke(s))
+        lock_status = PAWL_ELOST_MAX_HOLD;
+    if (s->code < 0 && !s->paused && !lock_request_may_retry(&s->request, lock_status))
+        s->code = print_failure(_("the lock was lost before the job started"), lock_status);
+    if (s->code >= 0)
+        s->state = SUPERVISOR_DONE;
+    else
+        start_waiting(s);
 }
 
 /* Takes one step from the grant to the start of a job with a minimum hold time. A step can block
  * for seconds, so the signals that arrive meanwhile are handled before the next one. */
 static void continue_recording(struct supervisor *s)
 {
-    int status = pawl_lock_check(s->lock);
+    int status = s->lock == NULL ? PAWL_OK : pawl_lock_check(s->lock);
 
     s->paused |= tree_is_stopped(s->run->frontend);
-    if (s->code >= 0 || s->paused || (status != PAWL_OK && status != PAWL_EUNCONFIRMED)) {
-        start_record_cancel(&s->record);
-        release_unused_lock(s);
-        if (s->code < 0 && !s->paused && !lock_request_may_retry(&s->request, status))
-            s->code = print_failure(_("the lock was lost before the job started"), status);
-        if (s->code >= 0)
-            s->state = SUPERVISOR_DONE;
-        else
-            start_waiting(s);
-    } else if (status == PAWL_EUNCONFIRMED) {
+    if (s->code >= 0 || s->paused || (status != PAWL_OK && status != PAWL_EUNCONFIRMED))
+        abandon_start(s, status);
+    else if (status == PAWL_EUNCONFIRMED)
         s->record_due_ns = boot_ns() + RECORD_RETRY_NS;
-    } else if (s->is_recorded) {
-        start_job(s);
-    } else {
+    else if (s->state == SUPERVISOR_RECORDING)
         try_to_record(s);
-    }
+    else if (s->state == SUPERVISOR_DELAYED)
+        wait_for_record(s);
+    else
+        start_job(s);
 }
 
 static void start_recording(struct supervisor *s, struct pawl_lock *lock)
 {
     s->state = SUPERVISOR_RECORDING;
     s->lock = lock;
-    s->is_recorded = false;
     s->record_due_ns = boot_ns();
     s->record.client = s->request.client;
     s->record.job_name = s->run->lock.name;
@@ -552,6 +607,11 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
     } else if (result == PAWL_OK) {
         s->lock = lock;
         start_job(s);
+    } else if (result == PAWL_EBUSY && s->record.token != 0) {
+        /* This run may have left a record, and the lock's holder may be skipping the job because of
+         * it. If this run skipped too, nobody would start the job. So it needs another's record. */
+        s->state = SUPERVISOR_DELAYED;
+        s->record_due_ns = boot_ns() + RECORD_RETRY_NS;
     } else {
         s->code = report_acquire_failure(s, result);
         s->state = SUPERVISOR_DONE;
@@ -750,7 +810,7 @@ static void poll_once(struct supervisor *s)
     lock_request_tick(&s->request);
     if (s->state != SUPERVISOR_DONE)
         (void)pawl_client_dispatch(s->request.client, 0);
-    if (s->state == SUPERVISOR_RECORDING && boot_ns() >= s->record_due_ns)
+    if (is_recording(s) && boot_ns() >= s->record_due_ns)
         continue_recording(s);
     reap_children(s);
 }

@@ -79,6 +79,31 @@ def test_run_that_waits_starts_when_the_record_ends(redis):
         assert run.stdout.read() == b"ran\n"
 
 
+@pytest.mark.parametrize("options", [[], ["--limit", "1"]], ids=["mutex", "semaphore"])
+def test_job_gets_a_new_grant_after_waiting_for_a_record(redis, options):
+    """The maximum hold time counts from the grant."""
+    assert starts(redis, *options)
+    redis("DEL", "k")
+    job = ["k", "--", "printenv", "PAWL_FENCE"]
+    with started(redis, "run", "--min-hold", "1h", "--wait", "1h", *options, *job) as run:
+        assert b"waiting to record the start" in run.stderr.readline()
+        first_token = json.loads(pawl(redis, "show", "--json", "k").out)["token"]
+        redis("DEL", RECORD)
+        assert int(run.stdout.read()) > first_token
+        assert run.stderr.read() == b""
+
+
+@pytest.mark.slow
+def test_wait_for_a_record_can_outlast_the_maximum_hold(redis):
+    assert starts(redis)
+    redis("DEL", "k")
+    options = ["--min-hold", "1h", "--wait", "1h", "--max-hold", "6s"]
+    with started(redis, "run", *options, *JOB) as run:
+        assert b"waiting to record the start" in run.stderr.readline()
+        redis("EXPIRE", RECORD, 9)
+        assert run.stdout.read() == b"ran\n" and run.wait() == 0
+
+
 def test_signal_before_the_start_leaves_no_minimum_hold(redis):
     assert starts(redis)
     redis("DEL", "k")
@@ -180,3 +205,23 @@ def test_job_starts_only_after_its_record_is_confirmed(redis, is_delivered):
             proxy.cut()
             assert b"ran\n" in iter(run.stderr.readline, b"")
             assert redis("TTL", RECORD) > 3000
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("other_host_starts", [False, True])
+def test_writer_of_an_unconfirmed_record_skips_only_for_another_record(redis, other_host_starts):
+    """The holder that it finds after an outage may be skipping the job because of that record."""
+    with CutAtTheRecordsRelease(redis, is_delivered=True) as proxy:
+        with started(proxy, *CRON, "--lease", "4s", *JOB) as run:
+            assert any(b"retrying" in line for line in run.stderr)
+            holder = pawl(redis, "acquire", "--lease", "1h", "k", code=0).out.strip()
+            assert held(redis, RECORD)
+            proxy.partitioned = False
+            proxy.cut()
+            await_true(lambda: not held(redis, RECORD), "the deletion of the unconfirmed record")
+            if other_host_starts:
+                assert starts(redis, "--owner", holder)
+            else:
+                redis("DEL", "k")
+            assert run.stdout.read() == (b"" if other_host_starts else b"ran\n")
+            assert run.wait() == 0
