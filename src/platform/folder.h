@@ -40,6 +40,13 @@ int pawli_folder_create(const char *path);
  * trying. Returns 0 if so, PAWLI_FILE_MISSING if the folder does not exist, or an error. */
 int pawli_folder_check_writable(const char *path);
 
+/* For messages: the documented way to let several users share a folder. */
+#ifdef _WIN32
+#define PAWLI_SHARED_FOLDER_COMMAND "icacls FOLDER /grant GROUP:(OI)(CI)M"
+#else
+#define PAWLI_SHARED_FOLDER_COMMAND "install -d -m 2770 -g GROUP FOLDER"
+#endif
+
 #define PAWLI_FOLDER_PRIVATE 1
 /* Checks that the folder is on a local file system, and returns 0 if so. Returns PAWL_ENOTSUP if
  * other machines may share the file system, as with NFS. Returns PAWLI_FOLDER_PRIVATE if the folder
@@ -56,8 +63,8 @@ struct pawli_file {
 };
 
 /* Opens a file for reading and writing, without following a symbolic link. If the file does not
- * exist and @create is false, returns PAWLI_FILE_MISSING. A new file is accessible to all users who
- * may write to the folder. */
+ * exist and @create is false, returns PAWLI_FILE_MISSING. A new file is accessible to the users who
+ * may write to the folder, and to nobody else. On Windows, it inherits the folder's permissions. */
 int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file);
 /* Closes the file, which also releases its lock unless a forked child still has it open. Does
  * nothing if *@file is PAWLI_NO_FILE. */

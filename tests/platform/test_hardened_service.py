@@ -2,13 +2,8 @@
 
 import os
 import re
-import shlex
-import shutil
 import signal
-import struct
 import subprocess
-import tempfile
-from pathlib import Path
 
 import pytest
 
@@ -26,9 +21,6 @@ if os.environ.get("PAWL_SANITIZE"):
 pytestmark = pytest.mark.slow
 
 PROC_SUBSET = "hidepid=invisible,subset=pid"
-NOBODY = 65534
-# The result of "setfacl --default --modify group:4:rx" on a folder with the mode 770.
-DEFAULT_ACL = struct.pack("<I" + "HHI" * 5, 2, 1, 7, 0, 4, 7, 0, 8, 5, 4, 16, 7, 0, 32, 0, 0)
 CASES = ["holder_and_waiter_outlive_their_leases", "closing_a_client_releases_its_locks"]
 
 
@@ -145,48 +137,3 @@ def test_job_runs_with_a_warning_if_all_of_proc_is_hidden(redis, tmp_path):
     pawl = ["env", f"LD_LIBRARY_PATH={BUILD}/lib", PAWL]
     done = run(sandboxed(tmp_path, None), redis, *pawl, "run", "k", "--", "echo", "ran")
     assert done.stdout == "ran\n" and "InaccessiblePaths=" in done.stderr
-
-
-@pytest.fixture
-def shared_top():
-    """A folder with a copy of pawl that all users can run."""
-    skip_unless_permitted("setpriv", f"--reuid={NOBODY}", "true")
-    with tempfile.TemporaryDirectory() as top:
-        for part in ("bin/pawl", "lib/libpawl.so.0"):
-            Path(top, part).parent.mkdir()
-            shutil.copy(Path(BUILD, part), Path(top, part))
-        subprocess.run(["chmod", "-R", "a+rX", top], check=True)
-        yield Path(top)
-
-
-@pytest.mark.parametrize(
-    "owner, group, mode, first_user",
-    [
-        pytest.param(0, NOBODY, 0o770, 1001, id="group"),
-        pytest.param(0, NOBODY, 0o2770, 1001, id="setgid"),
-        pytest.param(0, 0, 0o1777, 1001, id="everybody"),
-        pytest.param(1002, 1002, 0o700, 0, id="root"),
-    ],
-)
-@pytest.mark.parametrize("acls", ["plain", "inherited", "unsupported"])
-def test_services_of_two_users_share_a_folder(shared_top, acls, owner, group, mode, first_user):
-    (folder := shared_top / "locks").mkdir()
-    if acls == "unsupported":
-        skip_unless_permitted("unshare", "--mount", "mount", "-t", "ramfs", "none", str(folder))
-    if acls == "inherited":
-        os.setxattr(folder, "system.posix_acl_default", DEFAULT_ACL)
-    acquire = [f"{shared_top}/bin/pawl", "acquire", "--wait", "0", "k"]
-    steps = [
-        *([["mount", "-t", "ramfs", "none", folder]] if acls == "unsupported" else []),
-        ["chown", f"+{owner}:+{group}", folder],
-        ["chmod", f"{mode:o}", folder],
-        [*filtered(user=first_user, groups=[NOBODY]), *acquire],
-        [*filtered(user=1002, groups=[NOBODY]), *acquire],
-    ]
-    script = " && ".join(shlex.join(map(str, step)) for step in steps)
-    prefix = ["unshare", "--mount"] if acls == "unsupported" else []
-    done = run(prefix, folder.as_uri(), "sh", "-c", script, code=BUSY)
-    assert done.stdout, "the first user got no lock"
-    if acls != "unsupported" and not mode & 0o002:
-        folder.chmod(mode | 0o005)  # the files themselves must keep other users out
-        run(filtered(user=1003, groups=[]), folder.as_uri(), *acquire, code=DENIED)

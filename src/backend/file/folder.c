@@ -81,6 +81,11 @@ static int explain_result(struct pawli_folder *folder, const char *action, const
                        "cannot %s %.100s/%s: Read-only file system; mount the folder writable, or "
                        "add it to ReadWritePaths= in the systemd unit",
                        action, folder->path, name);
+    else if (rc == PAWL_ENOPERM)
+        (void)snprintf(
+            folder->detail, sizeof folder->detail,
+            "cannot %s %.100s/%s: %.40s; for several users, set up a new folder with: " PAWLI_SHARED_FOLDER_COMMAND,
+            action, folder->path, name, pawli_error_text(pawli_last_error(), reason));
     else if (rc < 0)
         (void)snprintf(folder->detail, sizeof folder->detail, "cannot %s %.140s/%s: %.80s", action,
                        folder->path, name, pawli_error_text(pawli_last_error(), reason));

@@ -89,7 +89,7 @@ int pawli_folder_check_writable(const char *path)
 #define ACL_ATTRIBUTE "system.posix_acl_access"
 #define ACL_VERSION 2
 #define ACL_READ_WRITE 6
-#define ACL_INHERITED_MAX 64
+#define ACL_FOLDER_ENTRIES_MAX 64
 enum acl_tag { OWNER = 1, USER = 2, OWNING_GROUP = 4, GROUP = 8, MASK = 16, OTHERS = 32 };
 
 struct acl {
@@ -97,85 +97,116 @@ struct acl {
     struct acl_entry {
         uint16_t tag, permissions;
         uint32_t id;
-    } entries[ACL_INHERITED_MAX + 6];
+    } entries[ACL_FOLDER_ENTRIES_MAX + 5];
 };
 
-static struct acl_entry acl_entry(enum acl_tag tag, bool may_use, uint32_t id)
+static struct acl_entry acl_entry(enum acl_tag tag, mode_t permissions, uint32_t id)
 {
-    return (struct acl_entry){ htole16((uint16_t)tag), htole16(may_use ? ACL_READ_WRITE : 0),
+    return (struct acl_entry){ htole16((uint16_t)tag), htole16(permissions & S_IRWXO),
                                htole32(id) };
 }
 
-/* Lets the owner of @folder, and its group if that may write, use the file. The file's owner needs
- * no privilege for that. Users and groups that the file has inherited from the folder's default ACL
- * keep their entries. Returns false if the file system has no ACLs. */
-static bool share_by_acl(int fd, const struct stat *folder)
+/* Returns the permissions for a file that correspond to the lowest three bits of @for_folder. A
+ * user who may only read the folder gets none, because even a reader can keep a file locked. */
+static mode_t for_file(mode_t for_folder)
 {
-    const struct acl_entry own[] = {
-        acl_entry(OWNER, true, 0),
-        acl_entry(USER, true, folder->st_uid),
-        acl_entry(OWNING_GROUP, false, 0),
-        acl_entry(GROUP, (folder->st_mode & S_IWGRP) != 0, folder->st_gid),
-        acl_entry(MASK, true, 0),
-        acl_entry(OTHERS, false, 0),
-    };
-    struct acl inherited = { 0 }, acl = { .version = htole32(ACL_VERSION) };
-    size_t n = 0;
+    return (for_folder & S_IWOTH) != 0 ? ACL_READ_WRITE : 0;
+}
 
-    (void)fgetxattr(fd, ACL_ATTRIBUTE, &inherited,
-                    offsetof(struct acl, entries[ACL_INHERITED_MAX]));
-    for (size_t i = 0; i < sizeof own / sizeof own[0]; i++) {
-        bool is_named = le16toh(own[i].tag) == USER || le16toh(own[i].tag) == GROUP;
+/* Gives a file the ACL of its folder, or the equivalent of the folder's mode. If the file has
+ * another owner or group than the folder, those of the folder get named entries. This needs no
+ * privilege. Returns false if it fails, as on a file system without ACLs. */
+static bool share_by_acl(int fd, const struct stat *file, const char *path,
+                         const struct stat *folder)
+{
+    mode_t mask = folder->st_mode >> 3, for_any_group = folder->st_mode & mask;
+    struct acl source = { .entries = { acl_entry(OWNING_GROUP, mask, 0) } };
+    struct acl acl = { .version = htole32(ACL_VERSION) };
+    size_t source_size = offsetof(struct acl, entries[ACL_FOLDER_ENTRIES_MAX]), n = 0;
 
-        acl.entries[n++] = own[i];
-        for (size_t j = 0; is_named && j < ACL_INHERITED_MAX; j++)
-            if (inherited.entries[j].tag == own[i].tag && inherited.entries[j].id != own[i].id)
-                acl.entries[n++] = inherited.entries[j];
+    if (getxattr(path, ACL_ATTRIBUTE, &source, source_size) < 0 && errno != ENODATA)
+        return false;
+    /* The members of the creator's group can be in any of the folder's groups, or in none. */
+    for (size_t i = 0; i < ACL_FOLDER_ENTRIES_MAX; i++)
+        if ((le16toh(source.entries[i].tag) & (OWNING_GROUP | GROUP)) != 0)
+            for_any_group &= le16toh(source.entries[i].permissions);
+    acl.entries[n++] = acl_entry(OWNER, ACL_READ_WRITE, 0);
+    if (file->st_uid != folder->st_uid)
+        acl.entries[n++] = acl_entry(USER, for_file(folder->st_mode >> 6), folder->st_uid);
+    for (size_t i = 0; i < ACL_FOLDER_ENTRIES_MAX; i++) {
+        enum acl_tag tag = (enum acl_tag)le16toh(source.entries[i].tag);
+        mode_t permissions = for_file(le16toh(source.entries[i].permissions) & mask);
+
+        if (tag == OWNING_GROUP && file->st_gid != folder->st_gid) {
+            acl.entries[n++] = acl_entry(OWNING_GROUP, for_file(for_any_group), 0);
+            acl.entries[n++] = acl_entry(GROUP, permissions, folder->st_gid);
+        } else if (tag == USER || tag == OWNING_GROUP || tag == GROUP) {
+            acl.entries[n++] = acl_entry(tag, permissions, le32toh(source.entries[i].id));
+        }
     }
-    return fsetxattr(fd, ACL_ATTRIBUTE, &acl, sizeof acl.version + n * sizeof own[0], 0) == 0;
+    acl.entries[n++] = acl_entry(MASK, ACL_READ_WRITE, 0);
+    acl.entries[n++] = acl_entry(OTHERS, for_file(folder->st_mode), 0);
+    return fsetxattr(fd, ACL_ATTRIBUTE, &acl, sizeof acl.version + n * sizeof *acl.entries, 0) == 0;
 }
 
 /* Returns whether only the users who may write to a folder can reach the files in it. */
 static bool admits_only_writers(mode_t mode)
 {
-    return (mode & S_IXOTH) == 0 && (mode & (S_IWGRP | S_IXGRP)) != S_IXGRP;
+    return (mode & (S_IWGRP | S_IXGRP)) != S_IXGRP && (mode & (S_IWOTH | S_IXOTH)) != S_IXOTH;
 }
 #endif
 
-/* Gives a file the group of @folder, and as root also its owner. A seccomp filter, such as that of
- * a hardened systemd unit, can kill a process that calls fchown(). A process cannot find out what
- * its filter allows, so under any filter it uses an ACL instead. Without ACLs, it leaves the
- * protection of the file to the folder. */
-static void change_owner(int fd, const struct stat *folder)
+/* Gives a file the group of @folder, and as root also its owner, unless that would change nobody's
+ * access. Updates @file, and returns false if it fails. */
+static bool change_owner(int fd, struct stat *file, const struct stat *folder)
 {
-    uid_t owner = geteuid() == 0 ? folder->st_uid : (uid_t)-1;
+    uid_t owner = geteuid() == 0 ? folder->st_uid : file->st_uid;
+    mode_t writers = folder->st_mode & (S_IWGRP | S_IWOTH);
 
+    if (writers == (S_IWGRP | S_IWOTH))
+        return true;
+    if (file->st_uid == owner && (writers == 0 || file->st_gid == folder->st_gid))
+        return true;
 #ifdef PAWLI_LINUX
-    if (prctl(PR_GET_SECCOMP) <= 0 && fchown(fd, owner, folder->st_gid) == 0)
-        return;
-    if (!share_by_acl(fd, folder) && admits_only_writers(folder->st_mode))
-        (void)fchmod(fd, S_IRUSR | S_IWUSR | S_IRGRP | S_IWGRP | S_IROTH | S_IWOTH);
-#else
-    (void)!fchown(fd, owner, folder->st_gid);
+    /* A seccomp filter, such as that of a hardened systemd unit, can kill a process that calls
+     * fchown(). A process cannot find out what its filter allows. */
+    if (prctl(PR_GET_SECCOMP) > 0)
+        return false;
 #endif
+    return fchown(fd, owner, folder->st_gid) == 0 && fstat(fd, file) == 0;
 }
 
-/* Makes a new file readable and writable for all users who may write to its folder. Otherwise the
- * umask, or root as the file's owner, would keep them from using the locks. Failures are ignored,
- * because some file systems have no owners or modes. */
-static void share_like_folder(int fd, const char *folder)
+/* Makes a new, private file readable and writable for the users who may write to its folder, and
+ * for nobody else. Otherwise the umask, or root as the file's owner, would keep them from using the
+ * locks. Failures are ignored, because some file systems have no owners or modes. */
+static void share_like_folder(int fd, const char *path)
 {
-    struct stat st, file;
+    struct stat folder, file;
     mode_t writers;
+    bool has_right_owner;
 
-    if (stat(folder, &st) != 0 || fstat(fd, &file) != 0)
+    if (stat(path, &folder) != 0 || fstat(fd, &file) != 0)
         return;
-    writers = st.st_mode & (S_IWGRP | S_IWOTH);
+    writers = folder.st_mode & (S_IWGRP | S_IWOTH);
+    has_right_owner = change_owner(fd, &file, &folder);
+    if (!has_right_owner && file.st_gid != folder.st_gid)
+        writers = 0;
+#ifdef PAWLI_LINUX
+    if (!has_right_owner || writers != 0) {
+        /* If the folder has an ACL, the group bits of its mode are only a mask, and do not say who
+         * may write. If the file has inherited one, its group bits would enable all its entries. */
+        bool has_acl =
+            getxattr(path, ACL_ATTRIBUTE, NULL, 0) > 0 || fgetxattr(fd, ACL_ATTRIBUTE, NULL, 0) > 0;
+
+        if ((has_acl || !has_right_owner) && share_by_acl(fd, &file, path, &folder))
+            return;
+        if (has_acl)
+            writers = 0;
+        else if (!has_right_owner && admits_only_writers(folder.st_mode))
+            writers = S_IWGRP | S_IWOTH; /* the folder alone protects the file */
+    }
+#endif
     (void)fchmod(fd, (mode_t)(S_IRUSR | S_IWUSR | writers | writers << 1));
-    if ((writers & S_IWOTH) != 0)
-        return;
-    if ((geteuid() == 0 && file.st_uid != st.st_uid) || (writers != 0 && file.st_gid != st.st_gid))
-        change_owner(fd, &st);
 }
 
 int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file)
