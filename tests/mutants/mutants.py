@@ -1,13 +1,16 @@
-"""Reads mutants.txt and applies its entries. README.md describes the format."""
+"""Reads the mutants in lists/ and applies them. README.md describes the format."""
 
 import contextlib
 import re
 from pathlib import Path
 
+LISTS = sorted(Path(__file__).with_name("lists").glob("*.txt"))
+
 
 class Mutant:
-    def __init__(self, name):
+    def __init__(self, name, list_path):
         self.name = name
+        self.list_path = list_path
         self.fields = {}
         self.old = ""
         self.new = ""
@@ -33,13 +36,21 @@ class Mutant:
         finally:
             path.write_bytes(original)
 
+    def record_killer(self, test):
+        """Replace the field 'seen by' in the mutant's list."""
+        before, heading, rest = self.list_path.read_text("utf-8").partition(
+            f"[{self.name}]\nbreaks:"
+        )
+        rest = rest.replace(f"seen by: {self.fields['seen by']}\n", f"seen by: {test}\n", 1)
+        self.list_path.write_text(before + heading + rest, "utf-8")
 
-def read_all():
+
+def read_list(path):
     mutants = []
-    with Path(__file__).with_name("mutants.txt").open(encoding="utf-8") as file:
+    with path.open(encoding="utf-8") as file:
         for number, line in enumerate(file, 1):
             if match := re.match(r"\[([a-z0-9-]+)\]$", line):
-                mutants.append(Mutant(match[1]))
+                mutants.append(Mutant(match[1], path))
             elif match := re.match(r"(breaks|file|seen by): (.+)", line):
                 mutants[-1].fields[match[1]] = match[2]
             elif line.startswith("-"):
@@ -47,22 +58,44 @@ def read_all():
             elif line.startswith("+"):
                 mutants[-1].new += line[1:]
             elif line.strip() and not line.startswith("#"):
-                raise ValueError(f"mutants.txt:{number}: cannot parse: {line}")
+                raise ValueError(f"{path.name}:{number}: cannot parse: {line}")
     return mutants
 
 
+def read_all():
+    return [mutant for path in LISTS for mutant in read_list(path)]
+
+
+def list_for(source_file):
+    """Return the name of the list for the file's nearest folder that has one, or for its top one."""
+    names = ["-".join(folder.parts) + ".txt" for folder in Path(source_file).parents[:-1]]
+    existing = {path.name for path in LISTS}
+    return next((name for name in names if name in existing), names[-1])
+
+
 def check_all(source):
-    """Yield a problem for each mutant that is malformed or no longer matches the source code."""
-    names = set()
+    """Yield a problem for each mutant that is malformed, misplaced or no longer applies."""
+    names, last_files = set(), {}
     for mutant in read_all():
         try:
             if mutant.name in names:
                 raise ValueError("another mutant has this name")
-            if set(mutant.fields) != {"breaks", "file", "seen by"}:
-                raise ValueError("expected the fields 'breaks', 'file' and 'seen by'")
+            if list(mutant.fields) != ["breaks", "file", "seen by"]:
+                raise ValueError(
+                    "expected the fields 'breaks', 'file' and 'seen by', in this order"
+                )
             if mutant.old == mutant.new:
                 raise ValueError("it changes nothing")
+            file, test_file = mutant.fields["file"], mutant.fields["seen by"].partition("::")[0]
+            if mutant.list_path.name != list_for(file):
+                raise ValueError(f"it belongs in {list_for(file)}")
+            previous_file = last_files.get(mutant.list_path, "")
+            last_files[mutant.list_path] = file
+            if file < previous_file:
+                raise ValueError(f"the mutants of {file} belong before those of {previous_file}")
+            if not Path(source, "tests", test_file).exists():
+                raise ValueError(f"tests/{test_file} does not exist")
             mutant.mutate(source)
         except (OSError, ValueError) as error:
-            yield f"tests/mutants/mutants.txt: {mutant.name}: {error}"
+            yield f"tests/mutants/lists/{mutant.list_path.name}: {mutant.name}: {error}"
         names.add(mutant.name)

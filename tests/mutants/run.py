@@ -15,7 +15,6 @@ from pathlib import Path
 import mutants
 
 SOURCE = Path(__file__).resolve().parents[2]
-KILLERS = Path(__file__).with_name("killers.json")
 
 
 class Tree:
@@ -87,13 +86,13 @@ class Tree:
         )
         return failed[0] if failed else None
 
-    def find_killer(self, mutant, known, search):
+    def find_killer(self, mutant, search):
         """Return a test that fails with the mutant and passes without it, or None."""
+        known = "tests/" + mutant.fields["seen by"]
         with mutant.applied(self.path):
-            killer = known and self.first_failure(known)
-            if not killer and (search or not known):
-                suite = "tests/" + mutant.fields["seen by"]
-                found = self.first_failure(suite, "-n4", "--dist=loadgroup")
+            killer = self.first_failure(known)
+            if not killer and search and "::" in known:
+                found = self.first_failure(known.partition("::")[0], "-n4", "--dist=loadgroup")
                 killer = found and self.first_failure(found)  # rules out a flaky failure
         if killer and killer not in self.passing:
             if self.first_failure(killer):
@@ -104,19 +103,22 @@ class Tree:
 
 def main():
     parser = argparse.ArgumentParser(prog="./dev mutants", description=__doc__)
-    parser.add_argument("words", metavar="WORD", nargs="*", help="select mutants by name")
+    parser.add_argument(
+        "words", metavar="WORD", nargs="*", help="a part of a name, or a source file or folder"
+    )
     parser.add_argument(
         "--update",
         action="store_true",
         help="search for new killing tests where needed, and record them",
     )
     options = parser.parse_args()
-    known = json.loads(KILLERS.read_bytes())
-    killers = {mutant.name: known.get(mutant.name) for mutant in mutants.read_all()}
     selected = [
         mutant
         for mutant in mutants.read_all()
-        if any(word in mutant.name for word in options.words or [""])
+        if any(
+            word in mutant.name or mutant.fields["file"].startswith(word)
+            for word in options.words or [""]
+        )
     ]
     if not selected:
         sys.exit(f"no mutant matches {' '.join(options.words)}")
@@ -128,7 +130,7 @@ def main():
     def test(mutant):
         tree, start = trees.get(), time.monotonic()
         try:
-            killer = tree.find_killer(mutant, killers[mutant.name], options.update)
+            killer = tree.find_killer(mutant, options.update)
             result = killer or "SURVIVED"
         except (OSError, RuntimeError, ValueError) as error:
             killer, result = None, f"ERROR: {error}"
@@ -142,8 +144,7 @@ def main():
         for mutant, killer in zip(selected, pool.map(test, selected)):
             killed += bool(killer)
             if killer and options.update:
-                killers[mutant.name] = killer
-                KILLERS.write_text(json.dumps(killers, indent=2) + "\n")
+                mutant.record_killer(killer.removeprefix("tests/"))
     print(f"killed {killed} of {len(selected)}")
     if killed < len(selected):
         sys.exit(1 if options.update else "If tests were renamed, run ./dev mutants --update.")
