@@ -87,6 +87,7 @@ nav:
       - Changelog | 更新日志: CHANGELOG.md
   - Internals | 内部实现:
       - Architecture | 架构: docs/architecture.md
+      - Design decisions | 设计决策: docs/decisions.md
       - The engine | 引擎: docs/engine.md
       - The Redis protocol | Redis 协议: docs/protocol.md
       - The ordered recipe | 有序队列算法: docs/ordered-recipe.md
