@@ -544,14 +544,19 @@ static struct settings settings_for(struct settings base, uint64_t seed)
     return base;
 }
 
+#define DEFAULT_SEEDS 60
+
 static void run_seeds(struct settings base)
 {
     const char *count = getenv("PAWL_SIM_SEEDS"), *first = getenv("PAWL_SIM_FIRST_SEED");
     uint64_t seed = first != NULL ? strtoull(first, NULL, 10) : 0;
-    uint64_t end = seed + (count != NULL ? strtoull(count, NULL, 10) : 60);
+    uint64_t n_seeds = count != NULL ? strtoull(count, NULL, 10) : DEFAULT_SEEDS;
+    uint64_t end = seed + n_seeds;
     int n_grants = 0, n_losses = 0;
     int64_t n_reused_leases = 0, n_skipped_alive = 0, n_spared_dead = 0;
 
+    if (n_seeds == 0)
+        fail_msg("PAWL_SIM_SEEDS must be a positive number, not '%s'", count);
     for (; seed < end; seed++) {
         start(seed, settings_for(base, seed));
         int limit = seed % 3 == 0 ? (int)between(1, 4) : 0;
@@ -572,9 +577,13 @@ static void run_seeds(struct settings base)
         n_spared_dead += world.n_spared_dead;
     }
     print_message("%d grants, %d losses\n", n_grants, n_losses);
-    assert_true(count != NULL || (n_grants > 500 && n_losses > 0));
-    assert_true(count != NULL || base.has_sessions || base.skips_waiters || n_reused_leases > 100);
-    assert_true(count != NULL || base.lie_ppm == 0 || (n_skipped_alive > 0 && n_spared_dead > 0));
+    /* The remaining checks show that the seeds have reached the rare cases. A replay of a few seeds
+     * need not reach them. */
+    if (n_seeds < DEFAULT_SEEDS)
+        return;
+    assert_true(n_grants > 500 && n_losses > 0);
+    assert_true(base.has_sessions || base.skips_waiters || n_reused_leases > 100);
+    assert_true(base.lie_ppm == 0 || (n_skipped_alive > 0 && n_spared_dead > 0));
 }
 
 static void leases_with_partitions(void **state)
