@@ -77,6 +77,7 @@ LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
 }
 TIE = 1.05
 HOT = "Hot lock, 1 ms critical section"
+WEB_WITHOUT_WORK = "`[Lock]`, 64 connections, no work"
 PANELS = [  # workload of the group "dotnet", column, subtitle
     ("One caller", "grants_s", "Grants per second; more is better"),
     ("64 callers, 64 locks", "grants_s", "Grants per second; more is better"),
@@ -152,12 +153,15 @@ def overloaded(rows):
     return {name: samples for name, samples in rows.items() if float(name.split()[-2]) > 1}
 
 
+def is_store_table(rows):
+    return any(values_of(samples, "of_capacity") for samples in rows.values())
+
+
 def flash_sale_tables(run):
     """Like tables(), but two summaries replace the tables of the individual stores."""
     stores, others = {}, {}
     for title, rows in run["workloads"].items():
-        is_store = any(values_of(samples, "of_capacity") for samples in rows.values())
-        (stores if is_store else others)[title] = rows
+        (stores if is_store_table(rows) else others)[title] = rows
     rates = [["Grants/s", *stores], ["---"] + ["--:"] * len(stores)]
     for name in dict.fromkeys(name for rows in stores.values() for name in overloaded(rows)):
         rates.append([name, *(cell(rows.get(name, []), "grants_s") for rows in stores.values())])
@@ -170,6 +174,33 @@ def flash_sale_tables(run):
             *(table(*item) for item in others.items()),
         ]
     )
+
+
+def summary_figures(latest):
+    """Return the figures for the summary at the top of the page."""
+    networked = [
+        rows
+        for title, rows in latest["flash_sale"]["workloads"].items()
+        if is_store_table(rows) and title != "Files"
+    ]
+
+    def rates(case):
+        return [
+            figure(samples, "grants_s")
+            for rows in networked
+            for name, samples in overloaded(rows).items()
+            if name.startswith(case)
+        ]
+
+    late_ms = max(worst_of_overload(rows)["late_ms"] for rows in networked)
+    web = latest["web"]["workloads"][WEB_WITHOUT_WORK]
+    web_ratio = figure(web["pawl"], "grants_s") / figure(web["DistributedLock"], "grants_s")
+    return {
+        "hot_lock_rates": f"{min(rates('Mutex')):.0f} to {max(rates('Mutex')):.0f}",
+        "slowest_of_50": f"{min(rates('50 processes')):.0f}",
+        "latest_refusal_ms": f"{late_ms:,.0f}",
+        "web_percent": f"{100 * web_ratio:.0f}",
+    }
 
 
 def loss(candidates, column):
@@ -328,7 +359,9 @@ def main():
             )
     template = Template((HERE / "benchmarks.md.in").read_text("utf-8"))
     page = template.substitute(
-        sections, losses=losses(latest.items()), earlier=earlier_section(earlier)
+        sections | summary_figures(latest),
+        losses=losses(latest.items()),
+        earlier=earlier_section(earlier),
     )
     (DOCS / "benchmarks.md").write_text(page, "utf-8")
     (DOCS / "images/benchmark.svg").write_text(chart(latest["dotnet"]), "utf-8")
