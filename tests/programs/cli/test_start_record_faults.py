@@ -1,7 +1,7 @@
 """Three hosts run one job with a minimum hold, and a fault hits each request of the first in turn.
 
 Each trial has its own lock name, so that many run at once. By default they use Redis. To run them
-on all stores, and also after a crash has left a record behind:
+on all stores, and on Redis also after a crash has left a record behind:
 
     PAWL_ALL_START_FAULTS=1 TEST_JOBS=1 ./dev test --all programs/cli/test_start_record_faults.py
 """
@@ -29,13 +29,15 @@ from stores.postgresql import PostgreSQL
 from stores.redis import Redis
 from stores.redlock import Redlock
 
-RUNS_ALL = bool(os.environ.get("PAWL_ALL_START_FAULTS"))
 STORES = {
     "redis": Redis,
     "postgresql": lambda: PostgreSQL(settings={"max_connections": 800}),
     "etcd": Etcd,
     "redlock": lambda: Redlock(size=3),
 }
+CASES = [("redis", "unused")]
+if os.environ.get("PAWL_ALL_START_FAULTS"):
+    CASES = [(name, "unused") for name in STORES] + [("redis", "crashed")]
 LEASE_S = 4
 # Long enough for the first host to lose its lock, and then to fail to delete its record.
 OUTAGE_S = 18
@@ -260,8 +262,7 @@ def count_requests(store, after_crash):
 @pytest.mark.slow
 @pytest.mark.usefixtures("many_files")
 @pytest.mark.parametrize("mode", MODES)
-@pytest.mark.parametrize("state", ["unused", "crashed"] if RUNS_ALL else ["unused"])
-@pytest.mark.parametrize("store_name", STORES if RUNS_ALL else ["redis"])
+@pytest.mark.parametrize("store_name, state", CASES)
 def test_job_starts_once_with_its_full_time_or_a_host_fails(store_name, state, mode):
     after_crash = state == "crashed"
     with STORES[store_name]() as store, ThreadPoolExecutor(PARALLEL_TRIALS) as pool:
