@@ -74,7 +74,7 @@ internal sealed partial class NameTemplate
         switch (source, key)
         {
             case ("@user", null):
-                return call => Require("A signed-in user", IdOf(call.HttpContext.User));
+                return call => Require("A signed-in user with the claim ClaimTypes.NameIdentifier or 'sub'", IdOf(call.HttpContext.User));
             case ("@claim", not null):
                 return call => Require($"The claim '{key}'", call.HttpContext.User.FindFirstValue(key));
             // Require exactly one value. If the header is repeated, the application might use another value than the
