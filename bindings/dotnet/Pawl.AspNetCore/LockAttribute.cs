@@ -45,8 +45,8 @@ public class LockAttribute : Attribute, IActionModelConvention
     public IReadOnlyList<string> Names { get; } = [];
 
     /// <summary>
-    /// How long to wait for the lock. 0 tries once. Default: <see cref="PawlOptions.WaitTimeout"/>, or 0 if
-    /// <see cref="MinHoldSeconds"/> is set.
+    /// How long to wait for the lock. 0 tries once, and more than 7 days waits forever. Default:
+    /// <see cref="PawlOptions.WaitTimeout"/>, or 0 if <see cref="MinHoldSeconds"/> is set.
     /// </summary>
     public double TimeoutSeconds { get; set; } = double.NaN;
 

@@ -11,7 +11,7 @@ public interface ILockProvider
     /// <summary>Waits for a lock without blocking a thread.</summary>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>
     /// <param name="timeout">
-    /// How long to wait for a busy lock: zero to 7 days, or <see cref="Timeout.InfiniteTimeSpan"/>. Null selects
+    /// How long to wait for a busy lock. Over 7 days means <see cref="Timeout.InfiniteTimeSpan"/>. Null selects
     /// <see cref="PawlOptions.WaitTimeout"/>, or zero if the request has a <see cref="LockRequest.MinHold"/>. The
     /// timeout limits only the time in the wait queue. Every acquire makes one full attempt, so with the default
     /// settings a call can take 8.5 s if the store does not reply.
@@ -32,7 +32,7 @@ public interface ILockProvider
     /// <summary>Acquires a lock if it is free, or becomes free within the timeout.</summary>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>
     /// <param name="timeout">
-    /// How long to wait for a busy lock: up to 7 days, or <see cref="Timeout.InfiniteTimeSpan"/>. The default, zero,
+    /// How long to wait for a busy lock. Over 7 days means <see cref="Timeout.InfiniteTimeSpan"/>. The default, zero,
     /// tries once. Even a single try can take 8.5 s with the default settings, if the store does not reply.
     /// </param>
     /// <param name="cancellationToken">Cancels the wait. It has no effect once the lock is acquired.</param>

@@ -38,6 +38,27 @@ public sealed class EndpointTests
         Assert.Equal(1, section.Peak);
     }
 
+    [Theory, InlineData(7 * 86400), InlineData(7 * 86400 + 0.0005), InlineData(int.MaxValue)]
+    public async Task EveryKindOfAcquireAcceptsAVeryLongWait(double seconds)
+    {
+        await using var app = await WebApp.StartAsync(wait: Seconds(seconds), configure: host =>
+        {
+            host.MapPost("/attribute", () => "done").WithLock(new LockAttribute("order:1") { TimeoutSeconds = seconds });
+            host.MapPost("/scoped", (IScopedLocks locks) => locks.HoldAsync("order:1", Seconds(seconds)));
+            host.MapPost("/provider", (ILockProvider locks) => locks.RunAsync("order:1", _ => Task.CompletedTask, Seconds(seconds)));
+        });
+        string[] paths = ["/attribute", "/scoped", "/provider", "/mvc/order/1"];
+        var held = await app.Locks.AcquireAsync("order:1");
+        var replies = Task.WhenAll(paths.Select(path => app.PostAsync(path)));
+        await app.Locks.Queued("order:1", paths.Length);
+        await held.DisposeAsync();
+        Assert.All(await replies, reply => Assert.Equal(200, reply.Status));
+    }
+
+    [Fact]
+    public Task ANegativeTimeoutStopsTheHost() => AssertStopsTheHost("TimeoutSeconds is -00:00:02, but must be",
+        host => host.MapPost("/negative", () => "done").WithLock(new LockAttribute("k") { TimeoutSeconds = -2 }));
+
     [Theory, MemberData(nameof(Styles))]
     public async Task ABusyLockGives409AfterTheDefaultTimeout(string style)
     {
@@ -171,6 +192,8 @@ public sealed class EndpointTests
         Assert.Equal((400, LockProblemTypes.InvalidName), await PostAsync("sub"));
         app.Client.DefaultRequestHeaders.Add("idempotency-key", "k9");
         Assert.Equal((400, LockProblemTypes.InvalidName), await PostAsync("email"));
+        var refusal = await app.Client.PostAsync($"{style}/values/s3", null);
+        Assert.Matches("NameIdentifier or .*sub", await refusal.Content.ReadAsStringAsync());
         foreach (var claim in new[] { "sub", ClaimTypes.NameIdentifier })
             Assert.Equal(((200, "done"), "u7:t1:k9:s3"), (await PostAsync(claim), name));
 

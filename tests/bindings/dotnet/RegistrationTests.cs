@@ -36,6 +36,8 @@ public sealed class RegistrationTests
     [InlineData("Lease=00:30", "Pawl:Lease: '00:30' is not a duration")]
     [InlineData("MaxHold=24:00:00", "Pawl:MaxHold: '24:00:00' is not a duration")]
     [InlineData("Lease=02:00:00", "Pawl:Lease: Lease is 02:00:00, but must be")]
+    [InlineData("MaxHold=31.00:00:00", "Pawl:MaxHold: MaxHold is 31.00:00:00, but must be")]
+    [InlineData("WaitTimeout=-00:00:02", "Pawl:WaitTimeout: WaitTimeout is -00:00:02, but must be")]
     [InlineData("Lease:Seconds=5", "Pawl:Lease: must be a string")]
     [InlineData("Prefx=shop:", "Pawl:Prefx: unknown setting")]
     [InlineData("Url=", "Pawl:Url is not set")]

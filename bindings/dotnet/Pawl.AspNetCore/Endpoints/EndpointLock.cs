@@ -11,7 +11,6 @@ namespace Pawl.AspNetCore;
 internal sealed class EndpointLock
 {
     private const int MaxLabelLength = 96;
-    private static readonly TimeSpan MaxTimeout = TimeSpan.FromDays(7);
 
     private readonly LockAttribute settings;
     private readonly string? displayName;
@@ -31,7 +30,8 @@ internal sealed class EndpointLock
             minHold = settings.MinHoldSeconds == 0 ? null : TimeSpan.FromSeconds(settings.MinHoldSeconds);
             // With a minimum hold time, do not wait by default. A duplicate request that waited until that time had
             // passed would get the lock and run, instead of being rejected.
-            timeout = FromSeconds(settings.TimeoutSeconds) ?? (minHold is null ? null : TimeSpan.Zero);
+            timeout = DurationRange.Wait.Check(FromSeconds(settings.TimeoutSeconds), nameof(settings.TimeoutSeconds))
+                ?? (minHold is null ? null : TimeSpan.Zero);
             CheckSettings();
         }
         catch (Exception error) when (error is FormatException or ArgumentException or OverflowException)
@@ -171,8 +171,6 @@ internal sealed class EndpointLock
 
     private void CheckSettings()
     {
-        if ((timeout < TimeSpan.Zero && timeout != Timeout.InfiniteTimeSpan) || timeout > MaxTimeout)
-            throw new ArgumentException($"TimeoutSeconds is {settings.TimeoutSeconds}, but must be up to 7 days.");
         if (settings.Shared && settings.Limit != 0)
             throw new ArgumentException("A lock cannot be Shared and have a Limit.");
         if (minHold is not null && (templates.Length > 1 || templates.Any(template => template.HasCollection)))
