@@ -31,6 +31,7 @@ static const char overview[] = N_(
 "The store is the first of: --url, PAWL_URL, 'url = ...' in the config file, REDIS_URL.\n"
 "The config file is ~/.config/pawl/config, or else /etc/pawl.conf.\n"
 "  redis://[user[:password]@]host[:port][/db], rediss://..., redis+unix:///path[?db=N]\n"
+"  file:///folder (one machine, no server), postgresql://..., etcd://..., zookeeper://...\n"
 "Common options: --prefix PREFIX, --password-file FILE, --json, --quiet, --verbose, --version.\n"
 "See pawl COMMAND --help for examples, and pawl(1) for all options and exit codes.\n");
 

@@ -428,8 +428,9 @@ void options_finish(void)
     if ((common_options.client.cert_file == NULL) != (common_options.client.key_file == NULL))
         exit_usage(_("--cert-file and --key-file must be used together"));
     if (common_options.url == NULL)
-        exit_usage(_("no store is configured: use --url redis://HOST, PAWL_URL, REDIS_URL, "
-                     "or 'url = ' in ~/.config/pawl/config or /etc/pawl.conf"));
+        exit_usage(_("no store is configured: use --url, PAWL_URL, REDIS_URL, or 'url = ' in "
+                     "~/.config/pawl/config or /etc/pawl.conf. The URL can be redis://HOST, "
+                     "file:///FOLDER on one machine, or another store: see pawl --help"));
     if (strncasecmp(common_options.url, "memory://", strlen("memory://")) == 0)
         exit_usage(_("memory:// does not exclude other processes: use a store such as "
                      "redis://HOST"));

@@ -28,8 +28,8 @@ pawl [OPTION...] COMMAND [ARG...]
 These options apply to every command. A TIME needs a unit: 500ms, 30s, 1h30m.
 
 *-u, --url URL*
-	Address of the store, such as redis://host:6379. See docs/urls.md, in the source or in
-	/usr/share/doc/pawl-tools.
+	Address of the store, such as redis://host:6379, or file:///folder on one machine. For other
+	stores, see docs/urls.md, in the source or in /usr/share/doc/pawl-tools.
 
 *--config FILE*
 	Configuration file. Default: ~/.config/pawl/config if it exists, otherwise /etc/pawl.conf.

@@ -484,4 +484,5 @@ def test_an_address_is_not_taken_for_a_lock_name(redis, command):
 
 
 def test_help_and_error_name_the_system_config_file():
-    assert "/etc/pawl.conf" in pawl(None, "--help").out and "/etc/pawl.conf" in pawl(None, "ls").err
+    for text in (pawl(None, "--help").out, pawl(None, "ls").err):
+        assert "/etc/pawl.conf" in text and "file:///" in text
