@@ -26,6 +26,7 @@ The lock is not renewed automatically. Prefer pawl run where possible.
 
 *--min-hold TIME*
 	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
+	The minimum hold is applied at the release. Without a release, the lock ends with its lease.
 
 *--shared*
 	Acquire a shared (read) lock.
@@ -42,7 +43,7 @@ The lock is not renewed automatically. Prefer pawl run where possible.
 # NOTES
 
 Each reentry has its own handle, and the lock is free when all handles are released. To keep
-the lock past its lease, pass the handle to pawl hold --owner. If OWNER no longer holds the lock,
+the lock past its lease, use pawl hold as in the second example. If OWNER no longer holds the lock,
 pawl warns and acquires it again. Others may have held the lock in between.
 
 # EXAMPLES
@@ -50,6 +51,13 @@ pawl warns and acquires it again. Others may have held the lock in between.
 ```
 handle=$(pawl acquire --lease 5m --wait 1m nightly) || exit
 pawl release nightly "$handle"
+```
+
+Renew the lock until the script exits, and then release it:
+
+```
+handle=$(pawl acquire --wait 1m nightly) || exit
+pawl hold --for-pid $$ --background --owner "$handle" nightly || exit
 ```
 
 # SEE ALSO

@@ -45,6 +45,9 @@ If pawl hold is terminated or the lock is revoked while PID is running, the lock
 The exit code is 1 if PID exits before the lock is acquired. Reentry does not extend the maximum
 hold. Each line of a Makefile recipe has its own shell, so the lock ends with that line.
 
+In process 1, such as a container's entry script, use pawl run instead. When process 1 exits, the
+kernel kills pawl hold before it can release, so the lock stays taken until its lease ends.
+
 # EXAMPLES
 
 ```

@@ -25,7 +25,8 @@ from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
 from pawl_cli import pawl
 from redis_format import n_waiters
 from stores.base import Member, free_port
-from stores.redis import server_program
+from stores.redis import RedisServer, server_program
+from stores.sentinel import SERVICE, Sentinel
 
 if os.environ.get("PAWL_SANITIZE"):
     pytest.skip(".NET cannot load an instrumented library", allow_module_level=True)
@@ -98,12 +99,45 @@ def test_lock_covers_the_transaction_whichever_layer_commits(redis, table):
 @pytest.mark.slow
 def test_ports_of_the_migration_guide_keep_their_behavior():
     guide = Path(SOURCE, "docs/migration.md").read_text("utf-8")
-    tested = (HERE / "dotnet/MigrationPorts.cs").read_text("utf-8")
+    tested = "using Pawl;\n"  # a global using in Tests.csproj
+    for name in ("MigrationPorts", "MultiplexerPort"):
+        tested += (HERE / f"dotnet/{name}.cs").read_text("utf-8")
     for example in re.findall(r"```csharp\n(.*?)```", guide, re.S):
         if "lockservice" not in example.lower():  # test_job_pages.py runs those
             assert [line for line in example.splitlines() if line not in tested] == []
     with stores.create("postgresql") as server:
         xunit("-explicit", "only", "-class", "MigrationPorts", DATABASE=npgsql_string(server))
+
+
+def lock_through_multiplexer(configuration, db=-1, **env):
+    configuration += ",connectTimeout=60000,syncTimeout=60000"
+    xunit("-explicit", "only", "-class", "MultiplexerPort", REDIS=configuration, DB=str(db), **env)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("db", [-1, 3])
+def test_multiplexer_example_keeps_tls_the_user_and_the_database(db):
+    users = ["default off", "app on >p@ss=/% ~* &* +@all"]
+    with RedisServer("--tls-auth-clients", "no", tls=True, users=users) as server:
+        lock_through_multiplexer(
+            f"127.0.0.1:{server.tls_port},ssl=true,sslHost=localhost,"
+            "user=app,password=p@ss=/%,defaultDatabase=2",
+            db,
+            SSL_CERT_FILE=server.path("ca.crt"),
+        )
+
+
+@pytest.mark.slow
+def test_multiplexer_example_finds_the_primary_through_the_sentinels():
+    with Sentinel(password="secret", sentinel_password="secret") as store:
+        pawl(store.url.replace(f"/{SERVICE}", f"/{SERVICE}/3"), "init", "--force", code=0)
+        lock_through_multiplexer(f"{store.hosts},serviceName={SERVICE},password=secret", db=3)
+
+
+@pytest.mark.slow
+def test_multiplexer_example_works_on_a_cluster():
+    with stores.create("cluster") as store:
+        lock_through_multiplexer(f"127.0.0.1:{store.members[0].port}")
 
 
 def test_declarations_match_the_headers(tmp_path):
@@ -436,6 +470,17 @@ def test_new_project_runs_the_documented_console_example(redis, feed, tmp_path):
         with pytest.raises(AssertionError, match=f"PAWL001.*no native library for {runtime}"):
             app.publish("-r", runtime, "-p:UseAppHost=false")
     app.publish("-r", "win-x64", "-p:UseAppHost=false", "-p:PawlUseSystemLibrary=true")
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+def test_nuget_refuses_every_package_for_netstandard(feed, tmp_path):
+    packages = {path.name.removesuffix(f".{VERSION}.nupkg") for path in feed.glob("*.nupkg")}
+    dotnet_sdk.Application(tmp_path, feed, "", packages, framework="netstandard2.0")
+    with pytest.raises(AssertionError) as failed:
+        dotnet_sdk.run("restore", tmp_path, "--disable-build-servers")
+    refused = re.findall(r"NU1202: Package (\S+) .* supports: net8.0", str(failed.value))
+    assert set(refused) == packages, failed.value
 
 
 @pytest.mark.slow

@@ -110,6 +110,8 @@ class Client(native.Unpicklable):
             grace: The time that the work gets to stop after max_hold, before the lock is released
                 by force. It is capped at a third of the lease. Default: 5 seconds.
             min_hold: The lock stays taken for this long after the grant, even if it is released.
+                If the holder crashes or its release does not reach the store, the lock ends with
+                its lease instead, so another process can repeat the job.
             shared: Acquire as a reader: other readers may hold the lock, but no writer.
             limit: Acquire one of this many permits of a semaphore.
             renew: Whether the lease is renewed automatically. With False, the lock expires with its

@@ -129,6 +129,31 @@ public sealed class MigrationPorts : IDisposable
         Assert.Equal(staysHeld, app.Multiplexer.GetDatabase().KeyExists("single"));
     }
 
+    [Theory(Explicit = true), InlineData(false), InlineData(true)]
+    public async Task AHostRunsExactlyAsLongAsItHoldsItsLock(bool losesLock)
+    {
+        using var app = new Application(Port.SetNx, isPorted: true, server, database);
+        var (host, locks, lifetime) = (app.Host, app.Get<LockProvider>(), app.Get<IHostApplicationLifetime>());
+        var run = Record.ExceptionAsync(async () =>
+        {
+            var single = new LockRequest("lock:host") { MaxHold = Timeout.InfiniteTimeSpan, Reentrant = false };
+            await locks.RunAsync(single, async ct =>
+            {
+                await host.StartAsync(ct);
+                await host.WaitForShutdownAsync(ct);
+            }, Timeout.InfiniteTimeSpan);
+        });
+        await Canceled(lifetime.ApplicationStarted);
+        Assert.False((await locks.InspectAsync("lock:host"))!.Holders[0].HasMaxHold);
+        if (losesLock)
+            await locks.ForceReleaseAsync("lock:host");
+        else
+            lifetime.StopApplication();
+        await Canceled(lifetime.ApplicationStopped);
+        Assert.Equal(losesLock ? typeof(LockLostException) : null, (await run)?.GetType());
+        Assert.True(await locks.CanEnter("lock:host", losesLock ? Long : default));
+    }
+
     private async Task SideBySide(Port port, Func<Application, Task> check)
     {
         using var before = new Application(port, isPorted: false, server, database);

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import pytest
 
-from cases import BUILD, SOURCE
+from cases import BUILD, SOURCE, await_true
 from stores.base import find_program
 
 FLAGS = ["-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Wconversion", "-Werror"]
@@ -151,6 +151,26 @@ def test_shell_example(code, redis, tmp_path):
     script = code.replace("redis://localhost", shlex.quote(redis.url))
     output = subprocess.check_output(["sh", "-ec", script], env=env, text=True)
     assert set(re.findall(r"# => (.+)", code)) <= set(output.splitlines())
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        *(
+            code
+            for name in ("acquire", "hold")
+            for _, code in blocks(f"docs/man/pawl-{name}.1.scd")
+        ),
+        *re.findall(r"flock.*\| `(pawl .*)`", read("docs/migration.md")),
+    ],
+)
+def test_script_releases_its_lock_and_can_run_again(code, redis, tmp_path):
+    script = code.replace("NAME", "nightly").replace("-- cmd", "-- true")
+    env = {"PATH": f"{BUILD}/bin:{os.environ['PATH']}", "PAWL_URL": redis.url}
+    for _ in range(2):
+        subprocess.run(["sh", "-ec", script], env={**env, "HOME": str(tmp_path)}, check=True)
+        # pawl hold releases just after the script has exited. An expiry would take 30 s.
+        await_true(lambda: not redis("EXISTS", "nightly"), "the release", 25)
 
 
 @pytest.mark.parametrize("page", PAGES)
