@@ -8,7 +8,6 @@
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/pidfd.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -346,7 +345,7 @@ int command_hold(int argc, char **argv)
     if (h.pid == 0)
         exit_usage(_("--for-pid PID is required"));
     inherited_fds_init();
-    pid_fd = pidfd_open((pid_t)h.pid, 0);
+    pid_fd = process_open_pidfd((pid_t)h.pid);
     if (pid_fd < 0 && (errno == ESRCH || errno == EINVAL || errno == ENOENT))
         exit_usage(_("--for-pid: no process has the ID %lld"), (long long)h.pid);
     if (pid_fd < 0)

@@ -4,7 +4,6 @@
 #include <stdbool.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/pidfd.h>
 #include <sys/prctl.h>
 #include <unistd.h>
 
@@ -107,7 +106,7 @@ static void set_default_label(struct run *run)
  * started pawl exits. */
 static bool watch_parent(struct run *run, pid_t parent)
 {
-    run->parent_fd = pidfd_open(parent, 0);
+    run->parent_fd = process_open_pidfd(parent);
     if (run->parent_fd < 0)
         (void)prctl(PR_SET_PDEATHSIG, SIGTERM);
     return getppid() == parent;

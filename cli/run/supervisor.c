@@ -7,7 +7,6 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
-#include <sys/pidfd.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
@@ -822,7 +821,7 @@ static int supervisor_init(struct supervisor *s)
         return EXIT_LOST;
     s->frontend_group = getpgrp();
     if (s->run->has_terminal && s->frontend_group > 1)
-        s->shell = pidfd_open(tree_find_shell(), 0);
+        s->shell = process_open_pidfd(tree_find_shell());
     /* Leave the frontend's process group, so that the supervisor survives a SIGKILL sent to that
      * group and can still stop the job. The exception is a terminal's group from another PID
      * namespace. Its ID is 0 here, so the job could not join it later, and must inherit it to use

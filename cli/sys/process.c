@@ -11,7 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/pidfd.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -155,11 +155,17 @@ static bool is_stopped_or_traced(const struct process *p)
     return p->state == 'T' || p->state == 't';
 }
 
+int process_open_pidfd(pid_t pid)
+{
+    /* glibc has functions for the pidfd system calls only since 2.36. */
+    return (int)syscall(SYS_pidfd_open, pid, 0);
+}
+
 /* Sends @sig through the pidfd @fd. Falls back to kill() where pidfds are unavailable: before Linux
  * 5.3, and under old seccomp filters. */
 static void send_signal(int fd, pid_t pid, int sig)
 {
-    if (pidfd_send_signal(fd, sig, NULL, 0) < 0 && errno != ESRCH)
+    if (syscall(SYS_pidfd_send_signal, fd, sig, NULL, 0) < 0 && errno != ESRCH)
         (void)kill(pid, sig);
 }
 
@@ -168,7 +174,7 @@ static void send_signal(int fd, pid_t pid, int sig)
 static void signal_process(const struct process *p, int sig)
 {
     struct process now;
-    int fd = pidfd_open(p->pid, 0);
+    int fd = process_open_pidfd(p->pid);
     int tries = 0;
     int rc;
 

@@ -15,6 +15,8 @@ struct process {
 /* Reads the state of process @pid from /proc. Returns 0, or -1 if the process does not exist or is
  * hidden. */
 int process_read(pid_t pid, struct process *ret_process);
+/* Returns a pidfd for process @pid, or -1 with errno set. */
+int process_open_pidfd(pid_t pid);
 /* Returns the current time in clock ticks since boot, for comparison with the start time of a
  * process. */
 unsigned long long process_ticks(void);

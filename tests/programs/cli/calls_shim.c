@@ -10,6 +10,7 @@
 #include <link.h>
 #include <poll.h>
 #include <signal.h>
+#include <stdarg.h>
 #include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -17,7 +18,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
-#include <sys/pidfd.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
 #include <sys/syscall.h>
@@ -116,9 +116,6 @@ WRAPPED(int, socketpair, (int family, int type, int protocol, int fds[2]),
         (family, type, protocol, fds), -1)
 WRAPPED(int, signalfd, (int fd, const sigset_t *mask, int flags), (fd, mask, flags), -1)
 WRAPPED(int, timerfd_create, (clockid_t clock, int flags), (clock, flags), -1)
-WRAPPED(int, pidfd_open, (pid_t pid, unsigned flags), (pid, flags), -1)
-WRAPPED(int, pidfd_send_signal, (int fd, int sig, siginfo_t *info, unsigned flags),
-        (fd, sig, info, flags), -1)
 WRAPPED(int, dup2, (int from, int to), (from, to), -1)
 WRAPPED(int, poll, (struct pollfd * fds, nfds_t n_fds, int ms), (fds, n_fds, ms), -1)
 WRAPPED(int, execvpe, (const char *file, char *const *argv, char *const *env), (file, argv, env),
@@ -161,4 +158,28 @@ pid_t fork(void)
         n_children = 0;
     }
     return pid;
+}
+
+/* pawl makes the pidfd calls through syscall(). No system call has more than six arguments. */
+long syscall(long number, ...)
+{
+    static atomic_uint n_opens;
+    static atomic_uint n_signals;
+    long (*original)(long, ...) = (__typeof__(original))next("syscall");
+    long args[6];
+    va_list list;
+    int error = 0;
+
+    va_start(list, number);
+    for (size_t i = 0; i < 6; i++)
+        args[i] = va_arg(list, long);
+    va_end(list);
+    if (number == SYS_pidfd_open)
+        error = error_of("pidfd_open", &n_opens, __builtin_return_address(0));
+    else if (number == SYS_pidfd_send_signal)
+        error = error_of("pidfd_send_signal", &n_signals, __builtin_return_address(0));
+    if (error == 0)
+        return original(number, args[0], args[1], args[2], args[3], args[4], args[5]);
+    errno = error;
+    return -1;
 }
