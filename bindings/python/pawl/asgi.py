@@ -80,7 +80,8 @@ def _refuse_endpoint(app: Any, scope: Any, function: Callable[..., Any]) -> bool
 def _endpoints_below(node: Any) -> Iterator[Any]:
     """Yield every possible endpoint under an application, middleware, mount or route."""
     yield getattr(node, "endpoint", node)
-    routes = getattr(node, "routes", None)
+    # Newer versions of FastAPI wrap an included router, where older ones copy its routes.
+    routes = getattr(getattr(node, "original_router", node), "routes", None)
     children = routes if routes and isinstance(routes, list) else [getattr(node, "app", None)]
     for child in children:
         if child is not None:
