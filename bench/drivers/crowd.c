@@ -104,7 +104,7 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
     if (result == PAWL_OK) {
         results.grants += at_ms >= settings.warmup_ms && at_ms < settings.run_ms;
         c->lock = lock;
-        c->due_ms = at_ms + WORK_MS;
+        c->due_ms = at_ms + (double)WORK_MS;
         TAILQ_INSERT_TAIL(&working, c, link);
         return;
     }
@@ -200,7 +200,7 @@ static void on_free_lock(void *arg, int result, struct pawl_lock *lock)
 {
     double *sample_ms = arg;
 
-    *sample_ms = now_ms() - (double)(sample_ms - results.free_ms) * FREE_INTERVAL_MS;
+    *sample_ms = now_ms() - (double)((sample_ms - results.free_ms) * FREE_INTERVAL_MS);
     if (result != PAWL_OK && result != PAWL_ECLOSED)
         record_error(result);
     pawl_lock_free(lock);
