@@ -9,6 +9,7 @@ endif
 
 cmocka_dep = declare_dependency(
   link_with: static_library('select_case', 'lib/select_case.c', dependencies: cmocka),
+  include_directories: include_directories('lib/compat'),
   link_args: '-Wl,--wrap=_cmocka_run_group_tests',
   dependencies: cmocka)
 test_env = environment()
