@@ -217,8 +217,7 @@ static void control_store(const char *command)
 {
     char reply[16];
 
-    if (getenv("PAWL_TEST_CONTROLLER") == NULL)
-        skip();
+    assert_non_null(getenv("PAWL_TEST_CONTROLLER"));
     (void)printf("store: %s\n", command);
     (void)fflush(stdout);
     assert_non_null(fgets(reply, sizeof reply, stdin));
@@ -253,10 +252,21 @@ static int teardown(void **state)
     return 0;
 }
 
+static void skip_case(void **state)
+{
+    (void)state;
+    skip();
+}
+
 void register_test(const char *test_name, CMUnitTestFunction function)
 {
     if (n_tests == TESTS_MAX)
         abort();
+    /* Without a controller, skip an outage case before it starts. A skip in the middle would leave
+     * its waiters queued, and their callbacks would write to a stack frame that no longer exists.
+     */
+    if (strncmp(test_name, "outage_", 7) == 0 && getenv("PAWL_TEST_CONTROLLER") == NULL)
+        function = skip_case;
     tests[n_tests++] = (struct CMUnitTest){ test_name, function, setup, teardown, NULL };
 }
 
