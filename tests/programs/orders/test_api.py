@@ -131,7 +131,8 @@ def test_ambiguous_framing_is_rejected(start):
         "Host: second",
     ]:
         sent = service.send_raw(f"POST {SUBMIT} HTTP/1.1\r\nHost: t\r\n{headers}\r\n\r\n0\r\n\r\n")
-        assert read_reply(sent).status == 400, headers
+        # A newer libmicrohttpd refuses an unknown encoding itself, with 501 as RFC 9112 advises.
+        assert read_reply(sent).status in ((400, 501) if "gzip" in headers else (400,)), headers
 
 
 @pytest.mark.slow
