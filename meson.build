@@ -2,7 +2,7 @@ project('pawl', 'c',
   version: run_command('sed', '-n', 's/^#define PAWL_VERSION "\(.*\)"$/\\1/p', 'include/pawl.h',
     check: true).stdout().strip(),
   license: 'MIT',
-  meson_version: '>= 1.0',
+  meson_version: '>= 0.60',
   default_options: [
     'c_std=c11',
     'warning_level=3',
@@ -12,7 +12,7 @@ project('pawl', 'c',
 
 fs = import('fs')
 pkg = import('pkgconfig')
-python = import('python').find_installation('python3')
+python = find_program('python3', native: true)
 cc = meson.get_compiler('c')
 
 # Set here because src/export.h is force-included before the first line of each source file.
@@ -42,7 +42,11 @@ add_project_link_arguments(cc.get_supported_link_arguments(
   ), language: 'c')
 
 threads_dep = dependency('threads')
-openssl_dep = dependency('openssl', version: '>= 3.0')
+openssl_dep = dependency('openssl')
+if openssl_dep.version().version_compare('< 3.0')
+  error('pawl needs OpenSSL 3.0 or later, but found ' + openssl_dep.version() + '.',
+    'Select a newer one with PKG_CONFIG_PATH, or build with Docker: see docs/containers.md.')
+endif
 
 inc_public = include_directories('include')
 inc_internal = include_directories('src')

@@ -166,15 +166,9 @@ sources = files(
 
 libpawl_deps = [hiredis_dep] + platform_deps
 
-nghttp2_dep = dependency('libnghttp2', required: get_option('etcd'))
-protobuf_c_dep = dependency('libprotobuf-c', version: '>= 1.3', required: get_option('etcd'))
-protoc_gen_c = find_program('protoc-gen-c', required: get_option('etcd'))
-with_etcd = nghttp2_dep.found() and protobuf_c_dep.found() and protoc_gen_c.found()
 if with_etcd
-  protoc = find_program('protoc', 'protoc-c') # protobuf-c 1.5.1 deprecates protoc-c
   etcd_messages = custom_target('etcd.pb-c',
-    command: [protoc, '--c_out=@OUTDIR@', '-I', meson.current_source_dir() / 'backend/etcd',
-      '@PLAINNAME@'],
+    command: [protoc_command, '--c_out=@OUTDIR@'],
     input: 'backend/etcd/etcd.proto',
     output: ['etcd.pb-c.c', 'etcd.pb-c.h'])
   sources += [etcd_messages] + files(
@@ -198,7 +192,6 @@ if zookeeper_dep.found()
   libpawl_deps += zookeeper_dep
 endif
 
-libpq_dep = dependency('libpq', version: '>= 12', required: get_option('postgresql'))
 postgresql_schema = files('backend/postgresql/sql/schema.sql')
 if libpq_dep.found()
   sources += custom_target('postgresql_sql.c',
@@ -304,7 +297,8 @@ if zookeeper_dep.found()
   static_flags += ['-lzookeeper_st', '-lm']
 endif
 foreach need : static_needs
-  static_flags += ['-L' + need[0].get_variable('libdir')] + need[1]
+  libdir = need[0].get_variable('libdir', default_value: '') # libpq has it only since version 14
+  static_flags += (libdir == '' ? [] : ['-L' + libdir]) + need[1]
 endforeach
 
 pkg.generate(libpawl_shared,

@@ -17,7 +17,7 @@ support_dep = declare_dependency(
 http_deps = [dependency('jansson', version: '>= 2.13'), threads_dep, support_dep]
 http_lib = static_library('support_http', 'http.c', 'log.c',
   include_directories: inc_public,
-  dependencies: [dependency('libmicrohttpd', version: '>= 0.9.75'), http_deps])
+  dependencies: [dependency('libmicrohttpd', version: '>= 0.9.72'), http_deps])
 http_dep = declare_dependency(link_with: http_lib, dependencies: http_deps)
 # The command for a custom_target() that turns its inputs into the C array static_files.
 embed_files = [python, files('../tools/embed_files.py'), '@OUTPUT@', '@INPUT@']

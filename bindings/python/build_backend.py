@@ -124,7 +124,8 @@ def build_library(build):
     ):
         raise SystemExit(
             "Cannot build libpawl: see Meson's error above. It needs a C compiler, "
-            "pkg-config, hiredis and OpenSSL 3. On Debian, run: "
+            "pkg-config, hiredis and OpenSSL 3, in the versions that docs/abi.md lists. "
+            "If one is missing on Debian or Ubuntu, run: "
             "apt install gcc pkgconf libhiredis-dev libssl-dev"
         )
     subprocess.check_call(["meson", "compile", "-C", build], env=env)

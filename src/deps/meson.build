@@ -1,10 +1,10 @@
-# hiredis and the ZooKeeper client. libpawl links them statically and hides their symbols, so that a
-# program can use other versions of them.
+# The stores' client libraries. libpawl links hiredis and the ZooKeeper client statically and hides
+# their symbols, so that a program can use other versions of them.
 #
 # A machine can have several versions, for example from Debian, conda and /usr/local. The compiler
 # and the linker search different folders, and the headers of one version with the library of
-# another crash at run time. So each subfolder selects one installation, and links its library by
-# the full path. It also generates a header that includes that installation's header by the full
+# another crash at run time. So their subfolders select one installation, and link its library by
+# the full path. Each also generates a header that includes that installation's header by the full
 # path, and that the compiler finds before any other.
 inc_deps = include_directories('.')
 
@@ -12,4 +12,52 @@ inc_deps = include_directories('.')
 relative_include_dirs = ['../include', '../../include']
 
 subdir('hiredis')
+
+# The headers and libraries of each optional store whose client is installed.
+clients = {}
+subdir('etcd')
 subdir('zookeeper')
+libpq_dep = dependency('libpq', version: '>= 12', required: get_option('postgresql'))
+if libpq_dep.found()
+  clients += {'postgresql': {'headers': ['libpq-fe.h'], 'libraries': [libpq_dep]}}
+endif
+
+# The optional stores to build: those whose client passes a trial compile and link.
+optional_stores = []
+foreach store, needs : {
+  'etcd': 'nghttp2, and protobuf-c 1.3 or later with its compiler',
+  'postgresql': 'libpq 12 or later',
+  'zookeeper': 'libzookeeper_st.a 3.7 or later',
+}
+  if get_option(store).disabled()
+    continue
+  endif
+  is_usable = store in clients
+  # The bundled clients have fixed versions, and only ./dev dist knows how to link them.
+  if is_usable and not get_option('bundled_openssl')
+    probe = run_command(python, files('probe.py'), store, clients[store]['headers'], check: true)
+    foreach output, args : {'program': [], 'shared library': ['-shared', '-fPIC']}
+      is_usable = is_usable and cc.links(probe.stdout(),
+        name: f'@store@ client in a @output@',
+        args: args,
+        dependencies: clients[store]['libraries'] + [openssl_dep, threads_dep])
+    endforeach
+  endif
+  problem = store in clients ? 'too old or does not link' : 'missing or too old'
+  reason = f'its client is @problem@ (needs @needs@)'
+  if is_usable
+    optional_stores += store
+  elif get_option(store).enabled()
+    error(f'cannot build the @store@ store: @reason@')
+  else
+    message(f'building without the @store@ store: @reason@') # ./dev shows this line
+  endif
+endforeach
+
+with_etcd = 'etcd' in optional_stores
+if 'postgresql' not in optional_stores
+  libpq_dep = dependency('', required: false)
+endif
+if 'zookeeper' not in optional_stores
+  zookeeper_dep = dependency('', required: false)
+endif

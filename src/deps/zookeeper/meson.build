@@ -14,11 +14,12 @@ foreach dir : relative_include_dirs
   endif
 endforeach
 
-zookeeper_dep = dependency('', required: false)
-if get_option('zookeeper').require(header != '',
-    error_message: 'no installation has both libzookeeper_st.a and zookeeper/zookeeper.h').allowed()
+if header != ''
   configure_file(input: '../header.h.in', output: 'zookeeper.h', configuration: {'HEADER': header})
-  zookeeper_dep = declare_dependency(
-    include_directories: inc_deps,
-    dependencies: cc.find_library('zookeeper_st', dirs: zookeeper_libdir, static: true))
+  archive = cc.find_library('zookeeper_st', dirs: zookeeper_libdir, static: true, required: false)
+  if archive.found()
+    libraries = [archive, cc.find_library('m', required: false)]
+    zookeeper_dep = declare_dependency(include_directories: inc_deps, dependencies: libraries)
+    clients += {'zookeeper': {'headers': [header], 'libraries': libraries}}
+  endif
 endif
