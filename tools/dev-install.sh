@@ -8,6 +8,17 @@ packages_of()
     done | sort -u
 }
 
+has_apt()
+{
+    command -v dpkg-query >/dev/null && command -v apt-get >/dev/null
+}
+
+# Container images usually come without them.
+has_package_lists()
+{
+    apt-get indextargets | grep -q '^Identifier: Packages'
+}
+
 is_installed()
 {
     # dpkg prints one line per architecture.
@@ -51,17 +62,10 @@ as_root()
 # logged COMMAND...: show the output only if the command fails.
 logged()
 {
+    [ -w "$top/install.log" ] || rm -f "$top/install.log" # left by an earlier run as root
     "$@" </dev/null >>"$top/install.log" 2>&1 && return 0
     tail -n 15 "$top/install.log" >&2
     return 1
-}
-
-require_root()
-{
-    as_root true ||
-        fail "installing packages needs root or sudo. Missing: $(echo "$1" | tr '\n?' '  ')" \
-            "Run './dev install' as root, then try again."
-    [ -w "$top/install.log" ] || rm -f "$top/install.log" # left by an earlier run as root
 }
 
 apt_update()
@@ -95,31 +99,67 @@ apt_install()
     return "$status"
 }
 
-# Read lines of "PACKAGE[|...] [optional]" and print the packages to install. Print "?NAMES" for a
-# required package that apt does not offer.
+# Read lines of "PACKAGE[|...] [optional|CHECK]" and print the packages to install. Print "?NAMES"
+# for a required package that apt does not offer, and for an optional one if apt cannot know yet.
 resolve()
 {
-    while read -r names optional; do
+    while read -r names check; do
         any_installed "$names" && continue
         chosen=$(choose "$names")
         if [ -n "$chosen" ]; then
             echo "$chosen"
-        elif [ -z "$optional" ]; then
+        elif [ "$check" != optional ] || ! has_package_lists; then
             echo "?$names"
         fi
     done
 }
 
+# passes KIND:NAME[|...]: see packages.list.
+passes()
+{
+    for name in $(echo "${1#*:}" | tr '|' ' '); do
+        case $1 in
+        program:*) command -v "$name" ;;
+        library:*) pkg-config --exists "$name" ;;
+        module:*) python3 -c "import $name" ;;
+        esac >/dev/null 2>&1 && return 0
+    done
+    return 1
+}
+
+# check_groups GROUP...: for a system without apt. Fail with all that is missing.
+check_groups()
+{
+    missing=$(packages_of "$@" | grep : | while read -r names check; do
+        passes "$check" || echo "       $check (on Debian: $names)"
+    done | sed 's/:/ /; s/|/ or /g; s/ module / Python module /' | sort)
+    [ -z "$missing" ] ||
+        fail "there is no apt. Install these with your package manager, and run ./dev again:
+$missing" "A library counts as installed if pkg-config finds its development files."
+}
+
 # install_groups GROUP...: see packages.list.
 install_groups()
 {
-    if ! command -v dpkg-query >/dev/null 2>&1 || ! command -v apt-get >/dev/null 2>&1; then
-        say "apt not found: assuming that the packages in tools/packages.list are installed"
+    if ! has_apt; then
+        check_groups "$@"
         return 0
     fi
     missing=$(packages_of "$@" | resolve)
     [ -n "$missing" ] || return 0
-    require_root "$missing"
+    (install_missing "$@") && return 0
+    [ $? -eq 1 ] || exit 130 # interrupted
+    [ "${PAWL_REQUIRE_STORES:-}" != 1 ] || exit 1
+    [ -z "$(packages_of "$@" | grep -v ' optional$' | resolve)" ] || exit 1
+    say "continuing, because only optional packages are missing"
+}
+
+# install_missing GROUP...: install the packages in $missing.
+install_missing()
+{
+    as_root true ||
+        fail "installing packages needs root or sudo. Missing: $(echo "$missing" | tr '\n?' '  ')" \
+            "Run './dev install' as root, then try again."
     case $missing in
     *\?*)
         apt_update
@@ -127,10 +167,11 @@ install_groups()
         ;;
     esac
     case $missing in
+    '') return 0 ;;
     *\?*)
         fail "apt offers none of: $(echo "$missing" | sed -n 's/^?//p' | tr '\n' ' ')" \
             "Check $top/install.log, the network and /etc/apt/sources.list." \
-            "pawl is built on Debian 12 and 13; Ubuntu 24.04 (with universe) should work." \
+            "./dev needs Debian 12, Ubuntu 22.04 (with universe) or later." \
             "On another system install them by hand and list the names in tools/packages.list."
         ;;
     esac
@@ -141,10 +182,18 @@ install_groups()
     # The usual cause is an outdated package index.
     apt_update
     # shellcheck disable=SC2086
-    apt_install $missing ||
-        fail "apt-get install failed; see $top/install.log" \
-            "Check network and disk space; if apt says that dpkg was interrupted," \
-            "run 'dpkg --configure -a' as root; then run ./dev again."
+    apt_install $missing && return 0
+    # apt installs nothing if one package has a conflict, and that package may be optional.
+    if packages_of "$@" | grep -q ' optional$'; then
+        # shellcheck disable=SC2046
+        apt_install $(packages_of "$@" | grep -v ' optional$' | resolve) &&
+            for package in $(packages_of "$@" | resolve); do
+                apt_install "$package" || say "cannot install $package"
+            done
+    fi
+    fail "apt-get install failed; see $top/install.log" \
+        "Check network and disk space; if apt says that dpkg was interrupted," \
+        "run 'dpkg --configure -a' as root; then run ./dev again."
 }
 
 conda_prefix()

@@ -22,6 +22,8 @@ fail() { echo "fail $*"; exit 1; }
 . "$SOURCE/tools/dev-install.sh"
 has() { case " $1 " in *" $2 "*) return 0 ;; esac; return 1; }
 is_installed() { has "$installed" "$1"; }
+has_apt() { true; }
+has_package_lists() { ! has "$broken" lists; }
 exec 3>&1
 is_offered() { has "$offered" "$1"; }
 as_root()
@@ -30,6 +32,7 @@ as_root()
     [ "$1" = true ] || [ "$1" = sh ] || [ "$1" = rm ] || echo "apt output"
     case "$*" in
     *update*) ! has "$broken" update || return 1; offered=$after_update ;;
+    *install*rare*) ! has "$broken" rare || return 100 ;;
     *install*) ! has "$broken" install || return 100 ;;
     esac
 }
@@ -42,6 +45,12 @@ build new|old
 test gcc
 test rare optional
 """
+
+
+@pytest.fixture(autouse=True)
+def settings_of_a_user(monkeypatch):
+    monkeypatch.delenv("PAWL_WERROR", raising=False)
+    monkeypatch.delenv("PAWL_REQUIRE_STORES", raising=False)
 
 
 def install(groups="build", installed="", offered="", after_update="", broken="", ok=True):
@@ -139,6 +148,21 @@ def test_optional_may_be_missing():
     assert installs(install("test", installed="gcc", offered="rare")) == [["rare"]]
 
 
+def test_optional_is_looked_up_if_apt_has_no_lists():
+    out = install("test", installed="gcc", after_update="rare", broken="lists")
+    assert installs(out) == [["rare"]]
+
+
+def test_optional_that_cannot_be_installed_stops_only_ci(monkeypatch):
+    assert ["gcc"] in installs(
+        install("test", offered="gcc rare", after_update="gcc rare", broken="rare", ok=None)
+    )
+    system = dict(installed="gcc", offered="rare", after_update="rare", broken="rare")
+    assert install("test", **system)[-1] == "end"
+    monkeypatch.setenv("PAWL_REQUIRE_STORES", "1")
+    install("test", **system, ok=False)
+
+
 def test_groups_share_packages():
     assert installs(install("build test", installed="old", offered="gcc rare")) == [["gcc", "rare"]]
 
@@ -205,6 +229,49 @@ def make_empty_checkout(folder):
     write(folder, "tools/packages.list", "")
     for path in (folder, os.path.join(folder, "tools")):
         os.chmod(path, 0o755)
+
+
+@pytest.mark.parametrize("system", ["Darwin", "MINGW64_NT-10.0"])
+def test_other_systems_get_the_help_and_advice(tmp_path, system):
+    os.chmod(write(tmp_path, "uname", f"#!/bin/sh\necho {system}\n"), 0o755)
+    (tmp_path / "cat").symlink_to(shutil.which("cat"))
+    env = {"PATH": str(tmp_path)}
+    assert run(DEV, "help", env=env) == run(DEV, "help")
+    assert "Docker, or WSL" in run(DEV, "run", env=env, ok=False).splitlines()[0]
+
+
+def test_without_apt_all_that_is_missing_is_named_at_once(tmp_path):
+    make_empty_checkout(tmp_path)
+    with open(tmp_path / "tools/dev-install.sh", "a", encoding="utf-8") as script:
+        script.write("has_apt() { false; }\n")
+    checks = ["program:absent|sh", "library:openssl", "module:os", "optional"]
+    checks += ["program:absent", "library:absent", "module:absent"]
+    write(tmp_path, "tools/packages.list", "".join(f"build x {check}\n" for check in checks))
+    out = run(tmp_path / "dev", "build", ok=False)
+    named = set(re.findall(r"(\w.*) \(on Debian", out))
+    assert named == {"program absent", "library absent", "Python module absent"}
+
+
+def test_warning_is_an_error_only_in_ci(tmp_path):
+    make_empty_checkout(tmp_path)
+    write(tmp_path, "x.c", "#warning new\nint main(void) { return 0; }\n")
+    write(tmp_path, "meson.build", "project('x', 'c')\nexecutable('x', 'x.c')\n")
+    run(tmp_path / "dev", "build")
+    assert "-Werror" in run("env", "PAWL_WERROR=1", tmp_path / "dev", "build", ok=False)
+    run(tmp_path / "dev", "build")
+
+
+def test_pack_names_the_libraries_besides_glibc_and_openssl(tmp_path):
+    with open(DEV, encoding="utf-8") as script:
+        function = re.search(r"^report_extra_libraries\(\).*?^}", script.read(), re.M | re.S)[0]
+    program = f'say() {{ echo "$*"; }}\n{function}\nreport_extra_libraries a.out'
+
+    def report(*libraries):
+        run("cc", "-shared", "-xc", os.devnull, "-Wl,--no-as-needed", *libraries, cwd=tmp_path)
+        return run("sh", "-euc", program, cwd=tmp_path)
+
+    assert report("-lm") == ""
+    assert "also need: libhiredis.so" in report("-lm", "-lhiredis")
 
 
 def test_concurrent_builds_are_serialised():
@@ -340,7 +407,9 @@ def test_every_package_line_is_understood():
     with open(os.path.join(SOURCE, "tools/packages.list"), encoding="utf-8") as packages:
         for line in packages:
             words = line.split("#")[0].split()
-            assert len(words) in (0, 2) or (len(words) == 3 and words[2] == "optional"), line
+            assert len(words) in (0, 2) or re.fullmatch(
+                r"optional|(program|library|module):\S+", " ".join(words[2:])
+            ), line
 
 
 @pytest.mark.parametrize(
