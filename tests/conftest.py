@@ -5,6 +5,7 @@ import fnmatch
 import functools
 import os
 import re
+import signal
 import sys
 import tempfile
 import warnings
@@ -12,13 +13,16 @@ from pathlib import Path
 
 import pytest
 
+# pytest has the setting "pythonpath" only since version 7.
+sys.path[:0] = [str(Path(__file__).parents[1] / folder) for folder in ("tests/lib", "tools")]
+
 import native
 import setup_step
 import stores
 from actor import Actor
 from cases import BUILD, SOURCE, await_true
 from pawl_cli import Job
-from stores.redis import RedisServer
+from stores.redis import RedisServer, server_version
 
 os.environ.update(PAWL_SOURCE=SOURCE, PAWL_BUILD=BUILD)
 # On a busy disk, the four syncs of an acquire and its first renewal outlast a short lease.
@@ -82,6 +86,14 @@ def pytest_configure(config):
         failures = tempfile.TemporaryDirectory(prefix="pawl-test-")
         config.add_cleanup(failures.cleanup)
         os.environ[setup_step.FAILURES_VARIABLE] = failures.name
+        # The unshare of util-linux 2.36 and 2.37 starts pytest with these signals ignored.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
+
+
+def pytest_runtest_setup(item):
+    if item.get_closest_marker("redis7") and server_version() < (7, 0):
+        pytest.skip("this test needs Redis 7 or Valkey")
 
 
 @pytest.hookimpl(hookwrapper=True, tryfirst=True)
@@ -94,17 +106,17 @@ def pytest_runtest_makereport(call):
         report.longrepr = (__file__, 0, f"{step} failed again; see the report of its first failure")
 
 
-def pytest_collect_file(file_path, parent):
+def collect_file(file_path, parent, **location):
     if file_path.suffix == ".c" and file_path.resolve() in native.meson_tests():
-        return native.Program.from_parent(parent, path=file_path)
+        return native.Program.from_parent(parent, **location)
     return None
 
 
 def pytest_collectstart(collector):
     """Let a test import the helper modules next to it. Helper names must be unique."""
     # Not a Package, which is a Module too: stores/redis.py would hide redis-py.
-    if type(collector) is pytest.Module and str(collector.path.parent) not in sys.path:
-        sys.path.insert(0, str(collector.path.parent))
+    if type(collector) is pytest.Module and str(native.path_of(collector).parent) not in sys.path:
+        sys.path.insert(0, str(native.path_of(collector).parent))
 
 
 @functools.cache
@@ -126,7 +138,7 @@ def matches(text, patterns):
     return any(fnmatch.fnmatchcase(text, pattern) for pattern in patterns)
 
 
-def pytest_ignore_collect(collection_path, config):
+def ignore_collect(collection_path, config):
     """Do not load a file that has no selected test: its imports may not be installed."""
     if not collection_path.is_file():
         return None
@@ -137,6 +149,22 @@ def pytest_ignore_collect(collection_path, config):
     if selection == FAST_SELECTION and matches(path, read_patterns("slow.txt")):
         return True
     return None
+
+
+if pytest.__version__.startswith("6."):  # Its hooks have other parameters, which are not Paths.
+
+    def pytest_collect_file(path, parent):
+        return collect_file(Path(path), parent, fspath=path)
+
+    def pytest_ignore_collect(path, config):
+        return ignore_collect(Path(path), config)
+
+else:
+
+    def pytest_collect_file(file_path, parent):
+        return collect_file(file_path, parent, path=file_path)
+
+    pytest_ignore_collect = ignore_collect
 
 
 def position_in_core_list(item):

@@ -1,6 +1,7 @@
 """Connections behave alike on all stores with a server, and the log says what is wrong."""
 
 import contextlib
+import ctypes
 import re
 import socket
 import time
@@ -261,7 +262,11 @@ def test_right_certificate_is_accepted(secure, monkeypatch):
     url, own, _ = secure
     try_lock(f"{url}&ca_file={own}&server_name=localhost", code=0)
     monkeypatch.setenv("SSL_CERT_FILE", own)
-    try_lock(url, code=0)
+    # libpq compares the host with the IP addresses in a certificate only since version 15.
+    is_old_libpq = (
+        url.startswith("postgresql") and ctypes.CDLL("libpq.so.5").PQlibVersion() < 150000
+    )
+    try_lock(f"{url}&server_name=localhost" if is_old_libpq else url, code=0)
 
 
 @pytest.mark.parametrize(

@@ -14,6 +14,9 @@ import setup_step
 SOURCE = os.environ.get("PAWL_SOURCE") or os.path.realpath(os.path.join(__file__, "../../.."))
 BUILD = os.environ.get("PAWL_BUILD") or os.path.join(SOURCE, "build")
 VERSION = re.search(r'PAWL_VERSION "(.*)"', Path(SOURCE, "include/pawl.h").read_text("utf-8"))[1]
+# Outside CI, the warnings of a new compiler must not fail a test.
+WARNINGS_ARE_ERRORS = os.environ.get("PAWL_WERROR") == "1"
+WERROR = "-Werror" if WARNINGS_ARE_ERRORS else "-Wno-error"
 # Command prefix: kill the process when its parent exits. Unlike die_with_parent(), this is safe in
 # a program with several threads.
 DIES_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"]

@@ -10,7 +10,7 @@ import uuid
 from pathlib import Path
 
 import setup_step
-from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION, run_captured
+from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION, WARNINGS_ARE_ERRORS, run_captured
 
 sys.path.append(os.path.join(SOURCE, "tools"))
 
@@ -61,7 +61,7 @@ def msbuild(verb, project, *arguments, artifacts=ARTIFACTS, env=None):
         artifacts,
         "-m:1",
         "--disable-build-servers",
-        "-p:TreatWarningsAsErrors=true",
+        f"-p:TreatWarningsAsErrors={WARNINGS_ARE_ERRORS}",
         "-p:NuGetAudit=false",
         "-p:EnableSourceControlManagerQueries=false",
         f"-p:PawlLibrary={Path(BUILD, 'lib/libpawl.so.0').resolve()}",

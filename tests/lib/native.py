@@ -92,9 +92,13 @@ def check_outcome(command, case, code, output):
         pytest.fail(f"{case} did not run to completion", pytrace=False)
 
 
+def path_of(node):
+    return getattr(node, "path", None) or Path(node.fspath)  # pytest 6 has only fspath
+
+
 class Program(pytest.File):
     def collect(self):
-        for test in meson_tests()[self.path.resolve()]:
+        for test in meson_tests()[path_of(self).resolve()]:
             for case in list_cases(test["cmd"]) or [None]:
                 yield Case.from_parent(self, name=case or test["name"], test=test, case=case)
 
@@ -113,4 +117,4 @@ class Case(pytest.Item):
         run_program(self.test["cmd"], self.case, self.test["env"])
 
     def reportinfo(self):
-        return self.path, 0, self.name
+        return path_of(self), 0, self.name

@@ -39,7 +39,8 @@ def parse_with_pawl(strings):
 
 
 def parse_with_redis_py(strings):
-    redis = pytest.importorskip("redis", reason="python3-redis is not installed")
+    # Version 3 has no default host, and does not decode passwords.
+    redis = pytest.importorskip("redis", minversion="4", reason="python3-redis is not installed")
 
     def describe(string):
         pool = redis.ConnectionPool.from_url(string)

@@ -244,7 +244,7 @@ public sealed class ProviderTests : IDisposable
     [Fact]
     public async Task CredentialsAreFetchedAgainAfterAFailureAndBeforeTheyExpire()
     {
-        redis.Send("ACL SETUSER app on >token ~* &* +@all");
+        redis.Send("ACL SETUSER app on >token ~* +@all");
         redis.Send("ACL SETUSER default off");
         var calls = 0;
         using var provider = new LockProvider(redis.Url, new()

@@ -51,7 +51,8 @@ def test_list_warns_if_a_proxy_may_hide_shards(caplog):
 
 
 def test_diagnose_returns_the_report_of_the_doctor(client, redis):
-    redis("CONFIG", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru")
+    redis("CONFIG", "SET", "maxmemory", "100mb")
+    redis("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     report = asyncio.run(client.diagnose_async(production=True))
     found = {finding.id: finding for finding in report.findings}
     assert (report.worst, found["eviction"].severity, found["auth"].severity) == (

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import shutil
 import signal
 import socket
@@ -12,9 +13,11 @@ import unittest
 from pathlib import Path
 
 import setup_step
-from cases import DIES_WITH_PARENT
+from cases import BUILD, DIES_WITH_PARENT
 
 START_TIMEOUT_S = 60
+# The exception for a store that this system cannot run.
+Unavailable = RuntimeError if os.environ.get("PAWL_REQUIRE_STORES") == "1" else unittest.SkipTest
 
 
 def free_port(port=0):
@@ -39,12 +42,28 @@ def claim_port(port):
     return free_port(port)
 
 
-def find_program(*names):
+def find_program(*names, error=unittest.SkipTest):
     """Return the path of the first of these programs that is installed, or skip the test."""
     for name in names:
         if path := shutil.which(name, path=os.environ["PATH"] + ":/usr/sbin"):
             return path
-    raise unittest.SkipTest(f"{' or '.join(names)} is not installed; run ./dev install")
+    raise error(f"{' or '.join(names)} is not installed; see tools/packages.list")
+
+
+def require_backend(name):
+    """Raise Unavailable if the build has left out this store."""
+    header = Path(BUILD, "src/backends.h")
+    if header.exists() and f"#undef PAWL_WITH_{name.upper()}" in header.read_text("utf-8"):
+        raise Unavailable(f"pawl was built without the {name} store; ./dev build says why")
+
+
+def require_version(name, minimum, *command):
+    """Raise Unavailable if the command prints a version below `minimum`, a (major, minor) pair."""
+    found = re.search(r" (\d+)\.?(\d*)", subprocess.check_output(command, text=True))
+    if (int(found[1]), int(found[2] or 0)) < minimum:
+        raise Unavailable(
+            f"pawl needs {name} {minimum[0]}.{minimum[1]} or later, not {found[0].strip()}"
+        )
 
 
 def is_listening(port):

@@ -1,5 +1,6 @@
 """An etcd cluster. PAWL_ETCD_SERVER selects the server program."""
 
+import functools
 import json
 import os
 import subprocess
@@ -7,13 +8,27 @@ import time
 import urllib.request
 
 import setup_step
-from stores.base import START_TIMEOUT_S, Member, Store, find_program, free_port, is_listening
+from stores.base import (
+    START_TIMEOUT_S,
+    Member,
+    Store,
+    Unavailable,
+    find_program,
+    free_port,
+    is_listening,
+    require_backend,
+    require_version,
+)
 
 ENVIRONMENT = {"ETCD_UNSUPPORTED_ARCH": "arm64"} if os.uname().machine == "aarch64" else None
 
 
+@functools.cache
 def server_program():
-    return os.environ.get("PAWL_ETCD_SERVER") or find_program("etcd")
+    require_backend("etcd")
+    program = os.environ.get("PAWL_ETCD_SERVER") or find_program("etcd", error=Unavailable)
+    require_version("etcd", (3, 4), "env", "ETCD_UNSUPPORTED_ARCH=arm64", program, "--version")
+    return program
 
 
 class EtcdMember(Member):
@@ -140,7 +155,7 @@ class Etcd(Store):
 
     def etcdctl_command(self, *args):
         endpoints = ",".join(member.client_url for member in self.members if member.running)
-        return [find_program("etcdctl"), f"--endpoints={endpoints}", *args]
+        return [find_program("etcdctl", error=Unavailable), f"--endpoints={endpoints}", *args]
 
     def etcdctl(self, *args):
         return subprocess.run(

@@ -3,6 +3,7 @@
 PAWL_POSTGRESQL_BIN selects the folder of another version's programs.
 """
 
+import functools
 import glob
 import os
 import pwd
@@ -14,16 +15,30 @@ from pathlib import Path
 
 import setup_step
 from cases import HANG_TIMEOUT_S, await_true, run_captured
-from stores.base import Member, Store, find_program, free_port, is_listening, signal_tree
+from stores.base import (
+    Member,
+    Store,
+    Unavailable,
+    find_program,
+    free_port,
+    is_listening,
+    require_backend,
+    require_version,
+    signal_tree,
+)
 from stores.redis import make_certificates
 
 
+@functools.cache
 def programs_folder():
+    require_backend("postgresql")
     installed = sorted(glob.glob("/usr/lib/postgresql/*/bin/initdb"), reverse=True)
-    return Path(
+    folder = Path(
         os.environ.get("PAWL_POSTGRESQL_BIN")
-        or Path(find_program(*installed, "initdb")).resolve().parent
+        or Path(find_program(*installed, "initdb", error=Unavailable)).resolve().parent
     )
+    require_version("PostgreSQL", (12, 0), folder / "postgres", "--version")
+    return folder
 
 
 class Server(Member):

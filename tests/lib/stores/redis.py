@@ -1,5 +1,6 @@
 """A single Redis or Valkey server, and the server process that all Redis stores are built from."""
 
+import functools
 import os
 import re
 import shutil
@@ -14,6 +15,18 @@ from stores.base import Member, Store, claim_port, find_program, free_port
 
 def server_program():
     return os.environ.get("PAWL_REDIS_SERVER") or find_program("redis-server", "valkey-server")
+
+
+@functools.cache
+def server_version():
+    output = subprocess.check_output([server_program(), "--version"], text=True)
+    return tuple(map(int, re.search(r"(\d+)\.(\d+)", output).groups()))
+
+
+def acl_words(*words):
+    """Return these words of an ACL rule, without the channel permissions that Redis 6.0 lacks."""
+    has_channels = server_version() >= (6, 2)
+    return [word for word in words if has_channels or not word.startswith(("&", "resetchannels"))]
 
 
 def free_cluster_port():
@@ -120,7 +133,7 @@ class RedisServer(Member):
         if cluster:
             command += ["--cluster-enabled", "yes"]
         for user in users:
-            command += ["--user", *user.split()]
+            command += ["--user", *acl_words(*user.split())]
         super().__init__([*command, *args], self.path("log"), self.accepts_connections, env)
 
     def __call__(self, *words):

@@ -7,10 +7,18 @@ import contextlib
 import os
 import shutil
 import socket
-import unittest
+import zipfile
 
 from cases import await_true
-from stores.base import START_TIMEOUT_S, Member, Store, find_program, free_port
+from stores.base import (
+    START_TIMEOUT_S,
+    Member,
+    Store,
+    Unavailable,
+    find_program,
+    free_port,
+    require_backend,
+)
 
 JARS = "/usr/share/java"
 CLASSPATH = os.environ.get("PAWL_ZOOKEEPER_CLASSPATH", f"{JARS}/zookeeper.jar")
@@ -20,9 +28,12 @@ def java(*jars):
     """Return the command for a small JVM that starts quickly."""
     for jar in (CLASSPATH.split(":")[0], *jars):
         if not os.path.exists(jar):
-            raise unittest.SkipTest(f"{jar} is not installed; run ./dev install")
+            raise Unavailable(f"{jar} is not installed; see tools/packages.list")
+    with zipfile.ZipFile(CLASSPATH.split(":")[0]) as server:
+        if "org/apache/zookeeper/server/ContainerManager.class" not in server.namelist():
+            raise Unavailable(f"{server.filename} is too old: it has no container nodes")
     return [
-        find_program("java"),
+        find_program("java", error=Unavailable),
         "-Xmx256m",
         "-XX:+UseSerialGC",
         "-XX:TieredStopAtLevel=1",
@@ -84,6 +95,7 @@ class ZooKeeper(Store):
         return target.quorum_port
 
     def configure(self):
+        require_backend("zookeeper")
         self.members = [Server(self.folder / str(n + 1)) for n in range(self.size)]
         for member in self.members:
             settings = {

@@ -6,6 +6,7 @@ import pty
 import select
 import signal
 import subprocess
+import sys
 import tempfile
 import time
 
@@ -37,6 +38,22 @@ for ending in (
     signal.SIGALRM,
 ):
     signal.signal(ending, signal.SIG_DFL)
+
+# Command prefix: run as PID 1. The unshare of util-linux 2.36 and 2.37 leaves SIGINT and SIGTERM
+# ignored, and Python itself ignores the other two signals.
+AS_PID_1 = [
+    "unshare",
+    "--fork",
+    "--pid",
+    "--mount-proc",
+    sys.executable,
+    "-c",
+    """
+import os, signal, sys
+for number in (signal.SIGINT, signal.SIGTERM, signal.SIGPIPE, signal.SIGXFSZ):
+    signal.signal(number, signal.SIG_DFL)
+os.execv(sys.argv[1], sys.argv[1:])""",
+]
 
 # Sanitizer builds need longer timeouts.
 SLOW = 5 if os.environ.get("PAWL_SANITIZE") else 1

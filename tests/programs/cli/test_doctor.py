@@ -7,6 +7,8 @@ import shlex
 import signal
 import subprocess
 
+import pytest
+
 import redis_format
 from clitest import (
     BUSY,
@@ -26,7 +28,7 @@ from clitest import (
     state_of,
 )
 from stores.etcd import Etcd
-from stores.redis import RedisServer
+from stores.redis import RedisServer, acl_words
 from stores.redlock import Redlock
 
 
@@ -51,6 +53,7 @@ def levels(findings):
     return {f["id"]: f["severity"] for f in findings}
 
 
+@pytest.mark.redis7
 def test_safe_server_passes():
     with Redis("--appendonly", "yes", "--appendfsync", "always") as redis:
         found = diagnose(redis, code=0)
@@ -67,6 +70,7 @@ def test_safe_server_passes():
         assert levels(strict)["permissions"] == "warn"
 
 
+@pytest.mark.redis7
 def test_unsafe_settings_are_reported(redis):
     assert levels(diagnose(redis, code=2))["aof"] == "fail"
     assert levels(diagnose(redis))["uptime"] == "info"
@@ -99,6 +103,7 @@ def test_unsafe_settings_are_reported(redis):
         assert levels(diagnose(master))["min-replicas"] == "warn"
 
 
+@pytest.mark.redis7
 def test_following_the_advice_makes_a_replicated_server_safe():
     """A managed Redis: one address, a replica, and no AOF."""
     with Redis(tcp=True) as primary, Redis("--replicaof", "127.0.0.1", primary.port):
@@ -120,6 +125,7 @@ def test_promoted_server_needs_a_recovery_period_even_without_replicas():
         assert levels(diagnose(redis, "--production", code=2))["recovery"] == "fail"
 
 
+@pytest.mark.redis7
 def test_clients_must_have_the_same_recovery_period(redis):
     url = redis.url + "?recovery_period=20s"
     pawl(url, "init", code=0)
@@ -130,7 +136,7 @@ def test_clients_must_have_the_same_recovery_period(redis):
 
 
 def test_a_named_user_does_not_hide_an_open_default_user(redis):
-    redis("ACL", "SETUSER", "app", "on", ">pw", "~*", "&*", "+@all")
+    redis("ACL", "SETUSER", "app", "on", ">pw", *acl_words("~*", "&*"), "+@all")
     url = redis.url.replace("://", "://app:pw@")
     assert levels(diagnose(url, "--production"))["auth"] == "warn"
     redis("ACL", "SETUSER", "default", "off")
@@ -175,6 +181,7 @@ def test_min_replicas_report_matches_what_the_server_does():
         assert ("before Redis 7" in out) == (b"redis_version:6" in redis("INFO")), out
 
 
+@pytest.mark.redis7
 def test_cluster_must_serve_all_slots():
     with Redis(
         "--cluster-enabled",
@@ -194,6 +201,7 @@ def test_cluster_must_serve_all_slots():
         assert levels(diagnose(redis, "--production"))["cluster"] == "warn"
 
 
+@pytest.mark.redis7
 def test_loading_server_is_not_reported_as_lacking_aof():
     with Redis(
         "--appendonly",
@@ -233,6 +241,7 @@ def test_host_with_several_addresses_checks_the_primary(top):
             assert levels(json.loads(done.stdout)["findings"])["role"] == "ok", done
 
 
+@pytest.mark.redis7
 def test_refused_writes_are_the_headline():
     for name, value, word in (
         ("min-replicas-to-write", "1", "NOREPLICAS"),
@@ -262,7 +271,7 @@ def test_unusable_server_gives_one_finding():
         redis("CONFIG", "SET", "maxclients", "1")
         found = diagnose(redis, code=2)
         assert len(found) == 1 and "max number of clients" in found[0]["message"], found
-    with Redis("--busy-reply-threshold", "1") as redis:
+    with Redis("--lua-time-limit", "1") as redis:
         redis.connection.send("EVAL", "while true do end", "0")
         await_true(lambda: diagnose(redis)[0]["id"] == "PAWL_ENOTREADY", "the script is detected")
         found = diagnose(redis, code=2)
@@ -299,6 +308,7 @@ def test_a_lock_under_a_similar_name_is_found(redis):
     assert "'shop:order:1' expires in" in pawl(redis, *shlex.split(advice[1]), env=wrong).out
 
 
+@pytest.mark.redis7
 def test_deadlock_search_stops_after_a_million_keys():
     with Redis("--enable-debug-command", "yes") as redis:
         redis("DEBUG", "POPULATE", "1100000", "x", "1")
@@ -308,6 +318,7 @@ def test_deadlock_search_stops_after_a_million_keys():
         assert int(scans[1]) == 1000
 
 
+@pytest.mark.redis7
 def test_disabled_commands_skip_their_checks():
     refused = [
         word
@@ -423,10 +434,11 @@ def test_detects_a_deadlock_between_nested_runs(redis, top):
 
 def user(redis, *changes):
     line = pawl(None, "acl", "--user", "app", "--prefix", "p:", "--operator").out
-    redis(*shlex.split(line.replace(">PASSWORD", ">pw")), *changes)
+    redis(*acl_words(*shlex.split(line.replace(">PASSWORD", ">pw"))), *changes)
     return redis.url.replace("redis+unix://", "redis+unix://app:pw@")
 
 
+@pytest.mark.redis7
 def test_acl_rule_suffices_and_missing_permissions_are_named():
     with Redis("--appendonly", "yes", "--appendfsync", "always") as redis:
         url = user(redis)

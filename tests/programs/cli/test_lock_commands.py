@@ -4,7 +4,6 @@ import contextlib
 import json
 import os
 import re
-import select
 import shlex
 import signal
 import subprocess
@@ -26,6 +25,7 @@ from clitest import (
     USAGE,
     Redis,
     Terminal,
+    alive,
     await_true,
     environment,
     pawl,
@@ -33,6 +33,7 @@ from clitest import (
     skip_unless_permitted,
     started,
 )
+from stores.redis import acl_words
 
 ODD = ("a b", "q'\"`$(id)", "l1\nl2", "tab\t", "замок-锁-🔒", "{a}b}", "%s%n")
 
@@ -396,7 +397,9 @@ def test_every_command_explains_an_unusable_server():
         assert pawl(redis, "acquire", "--lease", "1h", "k").code == 0
         replica("REPLICAOF", "127.0.0.1", redis.port)
         refused(replica, "is a replica", UNREACHABLE)
-        redis("ACL", "SETUSER", "looker", "on", ">x", "~*", "&*", "+@read", "+@connection")
+        redis(
+            "ACL", "SETUSER", "looker", "on", ">x", *acl_words("~*", "&*"), "+@read", "+@connection"
+        )
         refused(redis.url.replace("//", "//looker:x@", 1), "'eval' command", DENIED)
         refused(redis.url.replace("//", "//looker:y@", 1), "WRONGPASS", DENIED)
         redis("CONFIG", "SET", "maxmemory", "1kb")
@@ -763,10 +766,9 @@ def test_hold_warns_that_the_original_maximum_hold_applies(redis):
 
 def test_terminated_hold_does_not_release_under_a_live_process(redis):
     assert pawl(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k").code == 0
-    hold = os.pidfd_open(rows(redis)[0]["pid"])
-    signal.pidfd_send_signal(hold, signal.SIGTERM)
-    assert select.select([hold], [], [], 10)[0]
-    os.close(hold)
+    hold = rows(redis)[0]["pid"]
+    os.kill(hold, signal.SIGTERM)
+    await_true(lambda: not alive(hold), "the exit of pawl hold", 10)
     assert redis("PTTL", "k") > 0
 
 

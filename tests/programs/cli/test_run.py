@@ -10,6 +10,7 @@ import unittest
 
 import redis_format
 from clitest import (
+    AS_PID_1,
     BUSY,
     PAWL,
     UNREACHABLE,
@@ -418,19 +419,7 @@ def test_reaps_orphans_as_pid_1(redis):
     with (
         folder() as top,
         subprocess.Popen(
-            [
-                "unshare",
-                "--fork",
-                "--pid",
-                "--mount-proc",
-                PAWL,
-                "run",
-                "k",
-                "--",
-                "sh",
-                "-c",
-                f"echo x >{top}/in; exec sleep 60",
-            ],
+            [*AS_PID_1, PAWL, "run", "k", "--", "sh", "-c", f"echo x >{top}/in; exec sleep 60"],
             env=environment(redis),
         ) as outer,
     ):

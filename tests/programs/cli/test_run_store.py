@@ -27,8 +27,18 @@ from clitest import (
 )
 from proxy import Proxy
 from redis_format import internal_keys
+from stores.redis import acl_words
 
-READ_ONLY = ("ACL", "SETUSER", "reader", "on", ">p", "~*", "&*", "+@read", "+@connection")
+READ_ONLY = (
+    "ACL",
+    "SETUSER",
+    "reader",
+    "on",
+    ">p",
+    *acl_words("~*", "&*"),
+    "+@read",
+    "+@connection",
+)
 
 
 def test_store_error_is_reported_and_the_job_does_not_run():

@@ -6,6 +6,7 @@ import termios
 
 from cases import skip_unless_permitted
 from clitest import (
+    AS_PID_1,
     PAWL,
     Redis,
     Terminal,
@@ -215,7 +216,7 @@ def test_reading_the_terminal_and_pipelines(redis, top):
 def test_reading_the_terminal_in_a_pid_namespace(redis):
     """The inherited process group has no ID inside the namespace."""
     skip_unless_permitted("unshare", "--pid", "--fork", "--mount-proc", "true")
-    inside = ("unshare", "--fork", "--pid", "--mount-proc", PAWL, "run", "k", "--")
+    inside = (*AS_PID_1, PAWL, "run", "k", "--")
     with Terminal(*inside, "sh", "-c", "read line; echo got $line", env=environment(redis)) as run:
         run.type("it\n")
         run.await_text("got it")

@@ -21,6 +21,7 @@ def test_min_hold_waits_if_asked_to(redis):
         pawl(redis, "run", "--min-hold", "1s", "--wait", "1m", "k", "--", "true", code=0)
 
 
+@pytest.mark.redis7
 def test_job_with_a_min_hold_outlasts_an_outage(redis):
     redis("CONFIG", "SET", "min-replicas-to-write", 1)
     with started(redis, "run", "--min-hold", "10m", "k", "--", "true") as run:
@@ -75,6 +76,7 @@ class RequestRecorder(Proxy):
         return data
 
 
+@pytest.mark.redis7
 def test_delay_is_explained_with_another_lock_than_the_jobs(redis):
     redis("CONFIG", "SET", "min-replicas-to-write", 1)
     with RequestRecorder(redis.socket) as proxy, started(proxy, "run", "k", "--", "true") as run:

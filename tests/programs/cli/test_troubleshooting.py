@@ -8,6 +8,8 @@ import signal
 import socket
 import threading
 
+import pytest
+
 import redis_format
 from clitest import BUILD, PAWL, SOURCE, Redis, await_true, pawl, read_file, started
 
@@ -133,7 +135,8 @@ def test_server_mistakes():
     at_once = ("--repl-diskless-sync-delay", "0")
     with Redis(*at_once, tcp=True) as redis, Redis(*at_once, tcp=True) as replica:
         expect_output(redis, "Restart")
-        redis("CONFIG", "SET", "maxmemory", "100mb", "maxmemory-policy", "allkeys-lru")
+        redis("CONFIG", "SET", "maxmemory", "100mb")
+        redis("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         expect_output(redis, "Eviction")
         replica("REPLICAOF", "127.0.0.1", redis.port)
         await_true(lambda: b"master_link_status:up" in replica("INFO", "replication"), "in sync")
@@ -144,6 +147,7 @@ def test_server_mistakes():
         expect_output(replica, "Failover")
 
 
+@pytest.mark.redis7
 def test_high_latency():
     with Redis("--enable-debug-command", "yes") as redis:
         slow = True

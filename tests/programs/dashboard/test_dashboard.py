@@ -23,6 +23,7 @@ from cases import BUILD, await_true
 from pawl_cli import environment, pawl
 from redis_format import shift_grant_time, write_lock_of_newer_format
 from stores.base import Member, free_port
+from stores.redis import acl_words
 
 PROGRAM = f"{BUILD}/bin/pawl-dashboard"
 TOKEN = "0123456789abcdef"
@@ -381,7 +382,7 @@ def test_both_servers_send_the_same_data(redis, tmp_path):
 
 @pytest.mark.slow
 def test_embedded_dashboard_shares_its_scans_writes_nothing_and_hides_the_password(redis, tmp_path):
-    redis("ACL", "SETUSER", "viewer", "on", ">hunter2", "~*", "&*", "+@all")
+    redis("ACL", "SETUSER", "viewer", "on", ">hunter2", *acl_words("~*", "&*"), "+@all")
     url = redis.url.replace("://", "://viewer:hunter2@")
     with EmbeddedDashboard(tmp_path, url) as board, ThreadPoolExecutor(20) as pool:
         started = time.monotonic()

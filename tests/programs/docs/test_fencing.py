@@ -59,7 +59,7 @@ def test_postgresql():
 
 
 @pytest.mark.parametrize(
-    "number, dialect", enumerate(["sqlite", "postgresql", "mysql", "sqlserver"])
+    "number, dialect", list(enumerate(["sqlite", "postgresql", "mysql", "sqlserver"]))
 )
 def test_library_returns_the_same_statements(number, dialect):
     fence_sql = ctypes.CDLL(f"{BUILD}/src/libpawl.so").pawl_fence_sql

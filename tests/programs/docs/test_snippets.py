@@ -19,10 +19,10 @@ from pathlib import Path
 
 import pytest
 
-from cases import BUILD, SOURCE, await_true
+from cases import BUILD, SOURCE, WERROR, await_true
 from stores.base import find_program
 
-FLAGS = ["-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Wconversion", "-Werror"]
+FLAGS = ["-std=c11", "-Wall", "-Wextra", "-Wpedantic", "-Wshadow", "-Wconversion", WERROR]
 BLOCK = re.compile(r"^```([^\n]*)\n(.*?)^```$", re.M | re.S)
 HEADING = re.compile(r"^(#+) +(.+)$", re.M)
 LINK = re.compile(r"\]\(([^)\s]+)\)")
@@ -124,6 +124,7 @@ def test_sql_examples(page):
                 database.execute(statement, ("resource", 1, "owner")[: statement.count("?")])
 
 
+@pytest.mark.redis7  # for redis-cli -e
 @pytest.mark.parametrize("page", [page for page in ORIGINALS if blocks(page, "sh", "redis")])
 def test_redis_cli_examples(page, redis):
     lines = [line for _, code in blocks(page, "sh", "redis") for line in code.splitlines()]

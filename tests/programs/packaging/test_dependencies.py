@@ -1,4 +1,4 @@
-"""With two installations of a statically linked library, the build uses only one of them."""
+"""The build uses only one installation of a client library, and leaves out an unusable one."""
 
 import os
 import re
@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from commands import SOURCE, run, write
+from stores.base import require_backend
 
 pytestmark = pytest.mark.slow
 
@@ -72,6 +73,39 @@ def test_other_hiredis_in_the_library_path_is_not_used(tmp_path):
     "name, archive", [("hiredis", "libhiredis.a"), ("zookeeper", "libzookeeper_st.a")]
 )
 def test_other_headers_in_the_search_path_are_not_used(tmp_path, name, archive):
+    require_backend(name)
     expected = (Path("/usr/include", name), system_library(archive))
     install_copy(tmp_path / "other", name)
     assert used_files(tmp_path / "build", name, CFLAGS=f"-I{tmp_path}/other/include") == expected
+
+
+def test_unusable_clients_are_left_out_unless_they_are_required(tmp_path):
+    """The ZooKeeper client lacks a constant, libpq does not link, and protoc fails."""
+    require_backend("zookeeper")
+    require_backend("postgresql")
+    install_copy(tmp_path, "zookeeper", system_library("libzookeeper_st.a"))
+    header = tmp_path / "include/zookeeper/zookeeper.h"
+    complete = header.read_bytes()
+    header.write_bytes(complete.replace(b"ZOO_CONTAINER", b"ABSENT"))
+    flags = run("pkg-config", "--cflags", "libpq")
+    write(tmp_path, "libpq.pc", f"Name: libpq\nDescription:\nVersion: 15\nCflags: {flags}")
+    (tmp_path / "protoc").symlink_to(shutil.which("false"))
+    env = dict(
+        os.environ,
+        CC=f"cc -B{tmp_path}/lib",
+        PKG_CONFIG_PATH=str(tmp_path),
+        PATH=f"{tmp_path}:{os.environ['PATH']}",
+    )
+    setup = "meson", "setup", "-Dprograms=false", tmp_path / "build", SOURCE
+
+    def left_out(*options):
+        named = re.findall(r"building without the (\w+) store", run(*setup, *options, env=env))
+        built = (tmp_path / "build/src/backends.h").read_text().lower()
+        assert re.findall(r"#undef pawl_with_(\w+)", built) == named
+        return named
+
+    assert left_out() == ["etcd", "postgresql", "zookeeper"]
+    header.write_bytes(complete)
+    assert left_out("--reconfigure") == ["etcd", "postgresql"]
+    refusal = run(*setup, "--reconfigure", "-Dpostgresql=enabled", env=env, ok=False)
+    assert "cannot build the postgresql store" in refusal

@@ -4,6 +4,7 @@ import glob
 import hashlib
 import os
 
+from cases import WERROR
 from commands import BUILD, SOURCE, run, run_tool, temporary_folder, write
 
 SCRIPT = """-- a comment of its own
@@ -53,7 +54,7 @@ def embedded(scripts):
             "-Wall",
             "-Wextra",
             "-Wpedantic",
-            "-Werror",
+            WERROR,
             "-I",
             os.path.join(SOURCE, "src"),
             "-o",

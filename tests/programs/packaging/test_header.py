@@ -4,11 +4,11 @@ import os
 import shutil
 import unittest
 
-from cases import VERSION
+from cases import VERSION, WERROR
 from commands import BUILD, SOURCE, run, temporary_folder, write
 
 INCLUDE = os.path.join(SOURCE, "include")
-WARNINGS = ["-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Wundef", "-Werror"]
+WARNINGS = ["-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Wundef", WERROR]
 
 # Exercises the header's initialisers, enums, inline functions and cleanup attribute.
 PROGRAM = """

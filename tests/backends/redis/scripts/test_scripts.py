@@ -29,7 +29,7 @@ from scripts import (
     now_us,
     queue_entry,
 )
-from stores.redis import RedisServer
+from stores.redis import RedisServer, server_version
 import slots
 
 SERVER = RedisServer(
@@ -38,7 +38,8 @@ SERVER = RedisServer(
         "noexpire on nopass ~* &* +@all -pexpire -pexpireat",
         "noset on nopass ~* &* +@all -set",
         "nopubsub on nopass ~* &* +@all -pubsub",
-        "nopublish on nopass ~* +@all resetchannels",
+        "nopublish on nopass ~* +@all "
+        + ("resetchannels" if server_version() >= (6, 2) else "-publish"),
     ]
 )
 OTHER_TYPES = {
