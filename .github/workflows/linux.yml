@@ -8,6 +8,8 @@ permissions:
   contents: read
 
 env:
+  PAWL_REQUIRE_STORES: "1"
+  PAWL_WERROR: "1"
   TEST_JOBS: "6" # as in .ci/run
 
 jobs:

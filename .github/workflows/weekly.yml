@@ -13,6 +13,8 @@ permissions:
 env:
   DOTNET_SYSTEM_GLOBALIZATION_INVARIANT: "1"
   PAWL_REQUIRE_FAULTS: "1"
+  PAWL_REQUIRE_STORES: "1"
+  PAWL_WERROR: "1"
 
 jobs:
   long:
@@ -55,6 +57,44 @@ jobs:
         with:
           dotnet-version: "10.0.x"
       - run: ${{ matrix.run }}
+
+  # The README's two commands, in an unprivileged container with nothing installed.
+  systems:
+    runs-on: ubuntu-latest
+    container:
+      image: ${{ matrix.image }}
+      options: --init # reaps the processes that the tests orphan
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        image: ["ubuntu:22.04", "ubuntu:24.04", "ubuntu:26.04", "debian:testing"]
+    env:
+      PAWL_REQUIRE_FAULTS: ""
+      # Ubuntu 22.04's etcd and ZooKeeper are too old.
+      PAWL_REQUIRE_STORES: ${{ matrix.image != 'ubuntu:22.04' && '1' || '' }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: ./dev run --detach && examples/orders/verify.sh --logs .run && ./dev stop
+      - run: ./dev test
+      # The Python binding depends on internals of FastAPI and Django.
+      - run: ./dev test --all bindings/python
+        if: matrix.image == 'debian:testing'
+
+  rocky:
+    runs-on: ubuntu-latest
+    container: rockylinux/rockylinux:9
+    timeout-minutes: 30
+    env:
+      PAWL_REQUIRE_STORES: ""
+    steps:
+      - run: |
+          dnf install -y epel-release
+          dnf install -y --enablerepo=crb findutils gcc git meson util-linux hiredis-devel \
+            inih-devel jansson-devel libmicrohttpd-devel libpq-devel openssl-devel sqlite-devel
+      - uses: actions/checkout@v4
+      - run: ./dev build --no-tests
+      - run: build/bin/pawl run --url file:///tmp/locks job -- build/bin/pawl-dashboard --version
 
   # The recovery rules read the text of INFO and CLUSTER NODES, which any release can change.
   newest-server:
