@@ -2,58 +2,46 @@
 
 import pytest
 
-from scripts import (
-    BUSY,
-    NOT_LOCKED,
-    NOT_OWNER,
-    QUEUED,
-    REVOKED,
-    STILL_HELD,
-    TAKEN,
-    Scripts,
-    codes,
-    hold_id,
-)
 from cases import await_true
 from redis_format import hold_text
+from script_replies import (
+    Busy,
+    LostRevoked,
+    LostTaken,
+    ModeError,
+    NotHeld,
+    Ok,
+    Queued,
+    StillHeld,
+    UpgradeError,
+)
+from scripts import NO_KEY, READ, WRITE, Scripts, hold_id, permits
 
-EMODE, EUPGRADE = codes("EMODE EUPGRADE")
-WRITE, READ, TWO_PERMITS = (0, 0), (1, 0), (2, 2)
+TWO_PERMITS = permits(2)
 LEASE, HOUR = 60000, 3600000
 
 
 class Lock(Scripts):
     """Hold number N belongs to the owner "N" unless another one is given."""
 
-    def request(self, number, mode, owner=None, lease=LEASE, lifetime=0, wait=False):
-        reply = self.send_acquire(
+    def request(self, *, hold, mode, owner=None, lease_ms=LEASE, lifetime_ms=0, wait=False):
+        subscriber = "sub" if wait else ""
+        return self.send_acquire(
             hold_text(
-                hold_id(number),
-                owner or number,
-                *mode,
-                lease,
-                lifetime,
-                subscriber="sub" if wait else "",
+                hold_id(hold), owner or hold, *mode, lease_ms, lifetime_ms, subscriber=subscriber
             )
         )
-        return 0 if isinstance(reply, int) else reply[0]
 
-    def unlock(self, number, owner=None, min_hold=0):
-        return self.release(number, owner or number, subscriber="sub", min_hold=min_hold)[0]
+    def release(self, *, hold, owner=None, **options):
+        return super().release(hold=hold, owner=owner or hold, subscriber="sub", **options)
 
-    def holders(self):
-        reply = self.inspect()
-        return {} if reply[0] == NOT_LOCKED else {int(holder[0]): holder for holder in reply[6]}
+    def holder(self, *, owner):
+        holders = {int(holder.owner): holder for holder in self.holders()}
+        assert owner in holders
+        return holders[owner]
 
-    def ttl(self, owner):
-        return self.holders()[owner][3]
-
-    def token(self, owner):
-        return self.holders()[owner][4]
-
-    def renew_holder(self, owner, lease, token=None):
-        reply = self.renew((self.lock, token or int(self.token(owner)), lease), owner=owner)
-        return reply[3] if reply[0] == 0 and len(reply) > 2 else reply[0]
+    def renew(self, *, owner, token=None, **options):
+        return super().renew(owner=owner, token=token or self.holder(owner=owner).token, **options)
 
 
 @pytest.fixture
@@ -63,115 +51,129 @@ def lock(redis):
 
 
 def test_semaphore_keeps_its_limit_and_leaves_no_key(lock):
-    assert [lock.request(n, TWO_PERMITS) for n in (1, 2, 3)] == [0, 0, BUSY]
-    assert [lock.unlock(n) for n in (1, 2, 3)] == [0, 0, NOT_OWNER]
-    assert lock.pttl() == -2
+    assert [lock.request(hold=n, mode=TWO_PERMITS) for n in (1, 2, 3)] == [Ok(), Ok(), Busy()]
+    assert [lock.release(hold=n) for n in (1, 2, 3)] == [Ok(), Ok(), NotHeld()]
+    assert lock.pttl() == NO_KEY
 
 
 def test_conflicts_are_refused(lock):
-    for held, requested in ((TWO_PERMITS, (2, 3)), (TWO_PERMITS, READ), (WRITE, TWO_PERMITS)):
-        assert [lock.request(1, held), lock.request(2, requested), lock.unlock(1)] == [0, EMODE, 0]
+    for held, requested in ((TWO_PERMITS, permits(3)), (TWO_PERMITS, READ), (WRITE, TWO_PERMITS)):
+        assert lock.request(hold=1, mode=held) == Ok()
+        assert lock.request(hold=2, mode=requested) == ModeError()
+        assert lock.release(hold=1) == Ok()
 
 
 def test_reader_excludes_writers_including_its_owner(lock):
-    lock.request(1, READ)
-    assert [lock.request(2, WRITE), lock.request(3, WRITE, owner=1)] == [BUSY, EUPGRADE]
+    lock.request(hold=1, mode=READ)
+    assert lock.request(hold=2, mode=WRITE) == Busy()
+    assert lock.request(hold=3, mode=WRITE, owner=1) == UpgradeError()
 
 
 def test_readers_enter_together_and_in_order(lock):
-    lock.request(1, WRITE)
+    lock.request(hold=1, mode=WRITE)
     for number, mode in ((2, READ), (3, READ), (4, WRITE), (5, READ)):
-        assert lock.request(number, mode, wait=True) == QUEUED
-    lock.request(9, READ, owner=1)
-    lock.unlock(1)
-    assert list(lock.holders()) == [1, 2, 3]
-    assert lock.request(6, READ, wait=True) == QUEUED
+        assert lock.request(hold=number, mode=mode, wait=True) == Queued()
+    lock.request(hold=9, mode=READ, owner=1)
+    lock.release(hold=1)
+    assert lock.owners() == [1, 2, 3]
+    assert lock.request(hold=6, mode=READ, wait=True) == Queued()
 
 
 @pytest.mark.parametrize(("named", "is_full"), [([3], True), ([9, 3], True), ([4], False)], ids=str)
 def test_permit_has_the_full_lease_only_for_a_waiter_that_the_release_names(lock, named, is_full):
     for number in (1, 2, 3, 4):
-        lock.request(number, TWO_PERMITS, wait=True)
-    reply = lock.release(1, 1, subscriber="sub", successor=" ".join(map(hold_id, named)))
-    assert list(lock.holders()) == [2, 3]
-    assert reply[3].endswith(b" full") == is_full
-    assert (lock.ttl(3) > LEASE / 2) == is_full
+        lock.request(hold=number, mode=TWO_PERMITS, wait=True)
+    reply = lock.release(hold=1, successor=" ".join(map(hold_id, named)))
+    assert lock.owners() == [2, 3]
+    assert reply.notification.endswith(b" full") == is_full
+    assert (lock.holder(owner=3).ttl_ms > LEASE / 2) == is_full
 
 
 def test_retries_count_once(lock):
-    assert [lock.request(n, READ, owner=1) for n in (1, 2, 2)] == [0, 0, 0]
-    assert [lock.unlock(n, owner=1) for n in (2, 2, 1)] == [STILL_HELD, NOT_OWNER, 0]
+    assert [lock.request(hold=n, mode=READ, owner=1) for n in (1, 2, 2)] == [Ok(), Ok(), Ok()]
+    assert [lock.release(hold=n, owner=1) for n in (2, 2, 1)] == [StillHeld(), NotHeld(), Ok()]
 
 
 def test_each_holder_has_its_own_lease(lock):
-    lock.request(1, TWO_PERMITS)
-    lock.request(2, TWO_PERMITS, lease=20)
-    await_true(lambda: 2 not in lock.holders(), "the expiry")
-    assert [lock.request(n, TWO_PERMITS) for n in (3, 4)] == [0, BUSY]
+    lock.request(hold=1, mode=TWO_PERMITS)
+    lock.request(hold=2, mode=TWO_PERMITS, lease_ms=20)
+    await_true(lambda: 2 not in lock.owners(), "the expiry")
+    assert [lock.request(hold=n, mode=TWO_PERMITS) for n in (3, 4)] == [Ok(), Busy()]
 
 
 def test_a_short_lease_does_not_end_the_group(lock):
-    lock.request(1, READ)
-    lock.request(2, READ, lease=1000)
+    lock.request(hold=1, mode=READ)
+    lock.request(hold=2, mode=READ, lease_ms=1000)
     assert lock.pttl() > LEASE / 2
 
 
 def test_renewal_never_shortens_and_stops_at_the_lifetime(lock):
-    lock.request(1, READ, lifetime=2 * LEASE)
-    assert lock.renew_holder(1, 1000) == 0 and lock.ttl(1) > LEASE / 2
-    assert lock.renew_holder(1, HOUR) == 0 and LEASE < lock.ttl(1) <= 2 * LEASE
-    assert lock.renew_holder(1, HOUR, token=7) == TAKEN
+    lock.request(hold=1, mode=READ, lifetime_ms=2 * LEASE)
+    assert lock.renew(owner=1, lease_ms=1000) == Ok()
+    assert lock.holder(owner=1).ttl_ms > LEASE / 2
+    assert lock.renew(owner=1, lease_ms=HOUR) == Ok()
+    assert LEASE < lock.holder(owner=1).ttl_ms <= 2 * LEASE
+    assert lock.renew(owner=1, lease_ms=HOUR, token=7) == LostTaken()
 
 
 def test_downgrade_keeps_token_and_lease(lock):
-    lock.request(1, WRITE)
-    token = lock.token(1)
-    lock.request(2, WRITE, owner=1)
-    lock.request(3, READ, owner=1, lease=1000)
-    assert lock.extend(3, int(token), 1000, owner=1)[0] == 0
-    assert [lock.unlock(1), lock.request(5, READ)] == [STILL_HELD, BUSY]
-    assert [lock.unlock(2, owner=1), lock.request(5, READ)] == [STILL_HELD, 0]
-    assert lock.token(1) == token and lock.ttl(1) > LEASE / 2
+    lock.request(hold=1, mode=WRITE)
+    token = lock.holder(owner=1).token
+    lock.request(hold=2, mode=WRITE, owner=1)
+    lock.request(hold=3, mode=READ, owner=1, lease_ms=1000)
+    assert lock.renew(hold=3, token=token, lease_ms=1000, owner=1) == Ok()
+    assert lock.release(hold=1) == StillHeld()
+    assert lock.request(hold=5, mode=READ) == Busy()
+    assert lock.release(hold=2, owner=1) == StillHeld()
+    assert lock.request(hold=5, mode=READ) == Ok()
+    assert lock.holder(owner=1).token == token
+    assert lock.holder(owner=1).ttl_ms > LEASE / 2
 
 
 def test_revoke_stops_one_holder_and_keeps_its_permit(lock):
-    lock.request(1, TWO_PERMITS)
-    lock.request(2, TWO_PERMITS)
-    assert lock.force(lock.token(1))[0] == 0
-    assert [lock.renew_holder(n, LEASE) for n in (1, 2)] == [REVOKED, 0]
-    assert lock.request(3, TWO_PERMITS, owner=1) == BUSY
-    lock.unlock(1, min_hold=HOUR)
-    assert list(lock.holders()) == [2]
+    lock.request(hold=1, mode=TWO_PERMITS)
+    lock.request(hold=2, mode=TWO_PERMITS)
+    assert lock.force(token=lock.holder(owner=1).token) == Ok()
+    assert [lock.renew(owner=n, lease_ms=LEASE) for n in (1, 2)] == [LostRevoked(), Ok()]
+    assert lock.request(hold=3, mode=TWO_PERMITS, owner=1) == Busy()
+    lock.release(hold=1, min_hold_ms=HOUR)
+    assert lock.owners() == [2]
 
 
 def test_min_hold_blocks_even_the_owner(lock):
-    for mode in (WRITE, (2, 1)):
-        lock.request(1, mode)
-        lock.request(2, mode, owner=1)
-        assert [lock.unlock(2, owner=1, min_hold=HOUR), lock.unlock(1)] == [STILL_HELD, 0]
-        assert HOUR - LEASE < lock.ttl(1) <= HOUR
-        assert lock.request(3, mode, owner=1) == BUSY
-        assert lock.renew_holder(1, LEASE) == TAKEN
-        assert lock.force()[0] == 0 and lock.pttl() == -2
+    for mode in (WRITE, permits(1)):
+        lock.request(hold=1, mode=mode)
+        lock.request(hold=2, mode=mode, owner=1)
+        assert lock.release(hold=2, owner=1, min_hold_ms=HOUR) == StillHeld()
+        assert lock.release(hold=1) == Ok()
+        assert HOUR - LEASE < lock.holder(owner=1).ttl_ms <= HOUR
+        assert lock.request(hold=3, mode=mode, owner=1) == Busy()
+        assert lock.renew(owner=1, lease_ms=LEASE) == LostTaken()
+        assert lock.force() == Ok()
+        assert lock.pttl() == NO_KEY
 
 
 def test_elapsed_min_hold_frees_the_lock(lock):
-    lock.request(1, WRITE)
+    lock.request(hold=1, mode=WRITE)
     await_true(lambda: lock.pttl() < LEASE - 20, "the minimum hold time")
-    assert lock.unlock(1, min_hold=10) == 0 and lock.pttl() == -2
+    assert lock.release(hold=1, min_hold_ms=10) == Ok()
+    assert lock.pttl() == NO_KEY
 
 
 def test_holders_renew_and_release_at_maxmemory(lock):
-    lock.request(1, READ)
-    lock.request(2, READ, owner=1)
+    lock.request(hold=1, mode=READ)
+    lock.request(hold=2, mode=READ, owner=1)
     lock.client.command("CONFIG", "SET", "maxmemory", 1)
-    assert lock.renew_holder(1, HOUR) == 0
-    assert [lock.unlock(2, owner=1), lock.unlock(1, min_hold=HOUR)] == [STILL_HELD, 0]
+    assert lock.renew(owner=1, lease_ms=HOUR) == Ok()
+    assert lock.release(hold=2, owner=1) == StillHeld()
+    assert lock.release(hold=1, min_hold_ms=HOUR) == Ok()
 
 
 def test_crowd_is_admitted_no_faster_than_it_is_confirmed(lock):
-    readers = [hold_text(hold_id(n), n, *READ, LEASE, 0, subscriber="sub") for n in range(2, 402)]
-    lock.request(1, WRITE)
+    readers = [
+        hold_text(hold_id(n), n, *READ, lease_ms=LEASE, subscriber="sub") for n in range(2, 402)
+    ]
+    lock.request(hold=1, mode=WRITE)
     for reader in readers:
         lock.send_acquire(reader)
     lock.heartbeat(subscriber="sub")
@@ -179,19 +181,19 @@ def test_crowd_is_admitted_no_faster_than_it_is_confirmed(lock):
     def n_waiting():
         return lock.client.command("ZCARD", lock.queue)
 
-    lock.unlock(1)
+    lock.release(hold=1)
     assert n_waiting() == 400 - 256
     lock.heartbeat(*readers[:10], subscriber="sub")
     assert n_waiting() == 400 - 266
-    lock.unlock(2)
+    lock.release(hold=2)
     assert n_waiting() == 400 - 266
 
 
 def test_readers_of_clients_that_poll_enter_together(lock):
-    lock.request(1, WRITE)
+    lock.request(hold=1, mode=WRITE)
     for number in (2, 3, 4):
         lock.send_acquire(
-            hold_text(hold_id(number), number, *READ, LEASE, 0, subscriber=f"~{number}")
+            hold_text(hold_id(number), number, *READ, lease_ms=LEASE, subscriber=f"~{number}")
         )
-    lock.unlock(1)
-    assert list(lock.holders()) == [2, 3, 4]
+    lock.release(hold=1)
+    assert lock.owners() == [2, 3, 4]

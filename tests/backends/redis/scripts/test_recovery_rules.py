@@ -3,6 +3,7 @@ has recorded from real servers. The server of the test only runs the Lua."""
 
 import json
 import re
+from collections import namedtuple
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,9 @@ OUTPUTS = {
 ATOMIC_MIGRATION = ["redis-8.8", "valkey-9.1"]
 S = 10**6
 NOT_STARTED = 2**53
-RUNNING = [("master", None, 1), ("master", None, 2)]  # peers for cluster_of()
+# A node for cluster_of(). ping_age_s is None unless a ping is waiting for its pong.
+Peer = namedtuple("Peer", "flags pong_age_s ping_age_s", defaults=[None])
+RUNNING = [Peer("master", pong_age_s=1), Peer("master", pong_age_s=2)]
 
 
 @pytest.fixture(name="evaluate")
@@ -221,14 +224,14 @@ def test_pong_that_waited_during_a_pause_proves_nothing_later(evaluate):
 
 
 def cluster_of(*peers, link="connected"):
-    """A primary at the time 1000 s. A peer is its flags, and its ping's and pong's age in s."""
+    """A primary at the time 1000 s, with these peers."""
 
     def ms(age_s):
         return 0 if age_s is None else round((1000 - age_s) * 1000)
 
     lines = [
         f"b :1@2 {flags} - {ms(ping)} {ms(pong)} 1 {link}{' 1' * ('master' in flags)}\n"
-        for flags, ping, pong in peers
+        for flags, pong, ping in peers
     ]
     return {
         "now_us": 1000 * S,
@@ -240,54 +243,86 @@ def cluster_of(*peers, link="connected"):
     "peers, when_idle, when_busy",
     [
         pytest.param(
-            [("master", None, 0.01), ("master", 9, 9)], False, True, id="all pongs may have waited"
+            [Peer("master", pong_age_s=0.01), Peer("master", ping_age_s=9, pong_age_s=9)],
+            False,
+            True,
+            id="all pongs may have waited",
         ),
         pytest.param(
-            [("master", None, 1), ("master", None, 1.01), ("slave", 1, 40)],
+            [
+                Peer("master", pong_age_s=1),
+                Peer("master", pong_age_s=1.01),
+                Peer("slave", ping_age_s=1, pong_age_s=40),
+            ],
             False,
             False,
             id="several pongs have waited",
         ),
         pytest.param(
-            [("master", None, 1), ("master", 1, 4.5), ("slave", 1, 4.5)],
+            [
+                Peer("master", pong_age_s=1),
+                Peer("master", ping_age_s=1, pong_age_s=4.5),
+                Peer("slave", ping_age_s=1, pong_age_s=4.5),
+            ],
             False,
             False,
             id="one pong has waited, and the news of the others has grown old",
         ),
         pytest.param(
-            [("master", None, 1), ("slave,fail", 9, 20)],
+            [Peer("master", pong_age_s=1), Peer("slave,fail", ping_age_s=9, pong_age_s=20)],
             True,
             True,
             id="the only replica has failed",
         ),
-        pytest.param([("master", None, 1)] * 2, True, True, id="no replica could be elected"),
         pytest.param(
-            [("master", None, 1), ("master", None, 1), ("slave", None, 0.01)],
+            [Peer("master", pong_age_s=1)] * 2, True, True, id="no replica could be elected"
+        ),
+        pytest.param(
+            [
+                Peer("master", pong_age_s=1),
+                Peer("master", pong_age_s=1),
+                Peer("slave", pong_age_s=0.01),
+            ],
             True,
             True,
             id="a pong follows those that have waited",
         ),
-        pytest.param([("master", None, 5)] * 2, False, False, id="no recent pong"),
-        pytest.param([("master", None, 1), ("master", None, 5)], False, True, id="a late ping"),
-        pytest.param(RUNNING + [("slave", 2, 5)] * 3, True, True, id="replicas have just failed"),
+        pytest.param([Peer("master", pong_age_s=5)] * 2, False, False, id="no recent pong"),
         pytest.param(
-            RUNNING + [("slave", 5, 60)] * 3,
+            [Peer("master", pong_age_s=1), Peer("master", pong_age_s=5)],
+            False,
+            True,
+            id="a late ping",
+        ),
+        pytest.param(
+            RUNNING + [Peer("slave", ping_age_s=2, pong_age_s=5)] * 3,
+            True,
+            True,
+            id="replicas have just failed",
+        ),
+        pytest.param(
+            RUNNING + [Peer("slave", ping_age_s=5, pong_age_s=60)] * 3,
             True,
             True,
             id="replicas failed during an earlier pause",
         ),
         pytest.param(
-            RUNNING + [("slave,noaddr", None, 60)] * 3, True, True, id="replaced replicas"
+            RUNNING + [Peer("slave,noaddr", pong_age_s=60)] * 3, True, True, id="replaced replicas"
         ),
-        pytest.param(RUNNING * 2 + [("master", None, 20)] * 96, True, True, id="a large cluster"),
         pytest.param(
-            [("slave", None, age_s) for age_s in (1, 2, 3)] + [("master,noaddr", None, 60)] * 2,
+            RUNNING * 2 + [Peer("master", pong_age_s=20)] * 96, True, True, id="a large cluster"
+        ),
+        pytest.param(
+            [Peer("slave", pong_age_s=age_s) for age_s in (1, 2, 3)]
+            + [Peer("master,noaddr", pong_age_s=60)] * 2,
             False,
             False,
             id="replaced primaries",
         ),
-        pytest.param([("slave", 9, 9)], True, True, id="a single shard"),
-        pytest.param([("slave", None, 9)], False, False, id="a single shard after a pause"),
+        pytest.param([Peer("slave", ping_age_s=9, pong_age_s=9)], True, True, id="a single shard"),
+        pytest.param(
+            [Peer("slave", pong_age_s=9)], False, False, id="a single shard after a pause"
+        ),
         pytest.param([], True, True, id="a single node"),
     ],
 )
@@ -309,7 +344,7 @@ def test_contact_in_states_that_are_hard_to_capture(evaluate, peers, when_idle, 
 def test_primary_that_pings_all_peers_at_once_needs_two_rounds(evaluate, pong_ages_s, expected):
     """Redis can do that for minutes if cluster-node-timeout is 2 s or less."""
     checks = [
-        cluster_of(*[(flags, None, age_s) for flags in ("master", "master", "slave")])
+        cluster_of(*[Peer(flags, pong_age_s=age_s) for flags in ("master", "master", "slave")])
         for age_s in pong_ages_s
     ]
     assert has_contact(evaluate, *checks, last_contact_s=1) == expected
@@ -317,12 +352,14 @@ def test_primary_that_pings_all_peers_at_once_needs_two_rounds(evaluate, pong_ag
 
 @pytest.mark.parametrize("pong_age_s, expected", [(7.5, True), (9, False)])
 def test_crashed_peer_does_not_look_like_a_pause(evaluate, pong_age_s, expected):
-    peers = cluster_of(("master", None, 1), ("master", None, pong_age_s), link="disconnected")
+    peers = cluster_of(
+        Peer("master", pong_age_s=1), Peer("master", pong_age_s=pong_age_s), link="disconnected"
+    )
     assert has_contact(evaluate, peers, last_contact_s=60) == expected
 
 
 def test_only_shard_keeps_working_after_its_replica_has_crashed(evaluate):
-    peers = cluster_of(("slave", None, 60), link="disconnected")
+    peers = cluster_of(Peer("slave", pong_age_s=60), link="disconnected")
     assert has_contact(evaluate, peers, last_contact_s=60)
 
 

@@ -6,36 +6,39 @@ import pytest
 
 from redis_format import hold_text
 from resp import ReplyError
-from scripts import ESERVER, MARKER, ME, OTHER, TEXTS, Scripts, hold_id, now_us
+from script_replies import ServerError
+from scripts import EXCLUSIVE, MARKER, ME, OTHER, SHARED, TEXTS, Scripts, hold_id, now_us
 
 HOUR_MS = 3600000
 COMMANDS = sorted(set(re.findall(r"redis\.p?call\(\s*'(\w+)'", "".join(TEXTS.values()))))
 
 
-def hold(number, owner, mode, hours):
-    return hold_text(hold_id(number), owner, mode, 0, hours * HOUR_MS, 0)
+def hold(number, *, owner, mode, hours):
+    return hold_text(hold_id(number), owner, mode=mode, lease_ms=hours * HOUR_MS)
 
 
 REQUESTS = {
-    "another owner": lambda lock, mode, _: lock.send_acquire(hold(2, OTHER, mode, 4)),
-    "re-entry": lambda lock, mode, _: lock.send_acquire(hold(2, ME, mode, 4)),
-    "extend": lambda lock, _, token: lock.renew(("k", token, 4 * HOUR_MS)),
-    "release": lambda lock, mode, _: lock.release(hold=hold(1, ME, mode, 2)),
-    "minimum hold": lambda lock, *_: lock.release(min_hold=HOUR_MS),
+    "another owner": lambda lock, mode, _: lock.send_acquire(
+        hold(2, owner=OTHER, mode=mode, hours=4)
+    ),
+    "re-entry": lambda lock, mode, _: lock.send_acquire(hold(2, owner=ME, mode=mode, hours=4)),
+    "extend": lambda lock, _, token: lock.renew(token=token, lease_ms=4 * HOUR_MS),
+    "release": lambda lock, mode, _: lock.release(entry=hold(1, owner=ME, mode=mode, hours=2)),
+    "minimum hold": lambda lock, *_: lock.release(min_hold_ms=HOUR_MS),
     "revoke": lambda lock, *_: lock.force(),
-    "remove": lambda lock, *_: lock.force(immediate=1),
+    "remove": lambda lock, *_: lock.force(immediate=True),
 }
 
 
-def is_refused(request, *args):
+def is_refused(request, *args, **options):
     try:
-        reply = request(*args)
+        reply = request(*args, **options)
     except ReplyError:
         return True
-    return isinstance(reply, list) and reply[0] == ESERVER
+    return reply == ServerError()
 
 
-@pytest.mark.parametrize("mode", [0, 1], ids=["exclusive", "shared"])
+@pytest.mark.parametrize("mode", [EXCLUSIVE, SHARED], ids=["exclusive", "shared"])
 @pytest.mark.parametrize("name", REQUESTS)
 def test_denied_command_leaves_the_record_and_its_expiry(redis, name, mode):
     with redis.client() as admin, redis.client() as user:
@@ -48,21 +51,23 @@ def test_denied_command_leaves_the_record_and_its_expiry(redis, name, mode):
             admin.command("FLUSHALL")
             admin.command("ACL", "SETUSER", "app", "on", "nopass", "~*", "+@all", f"-{command}")
             user.command("AUTH", "app", "any")
-            lock.send_acquire(hold(1, ME, mode, 2))
+            lock.send_acquire(hold(1, owner=ME, mode=mode, hours=2))
             before = state()
-            if is_refused(REQUESTS[name], Scripts(user), mode, lock.grant()[0]):
+            if is_refused(REQUESTS[name], Scripts(user), mode, lock.only_holder().token):
                 changed[command] = state() != before
-    assert changed and [command for command in changed if changed[command]] == []
+    assert changed
+    assert [command for command in changed if changed[command]] == []
 
 
 @pytest.mark.parametrize("command, offset", [("HSET", 0), ("SET", now_us())], ids=["HSET", "SET"])
 def test_denied_init_leaves_the_recovery_marker(redis, command, offset):
     with redis.client() as user:
         lock = Scripts(user)
-        lock.period = HOUR_MS
+        lock.period_ms = HOUR_MS
         lock.acquire()
         marker = sorted(redis("HGETALL", MARKER))
         redis("ACL", "SETUSER", "app", "on", "nopass", "~*", "+@all", f"-{command}")
         user.command("AUTH", "app", "any")
-        assert is_refused(lock.run, "init", lock.keys(), offset, 1)
-        assert marker and sorted(redis("HGETALL", MARKER)) == marker
+        assert is_refused(lock.init, token_offset=offset, force=True)
+        assert marker
+        assert sorted(redis("HGETALL", MARKER)) == marker

@@ -1,31 +1,43 @@
 """Runs each Lua script directly on a real redis-server."""
 
+import contextlib
 import itertools
+import re
 import time
-import unittest
-import unittest.mock
+
+import pytest
 
 from cases import await_true
 from redis_format import hold_text, holders, is_revoked, record
+from script_replies import (
+    CONSTANTS,
+    Busy,
+    DeadlineError,
+    Holder,
+    Invalid,
+    LostRevoked,
+    LostTaken,
+    NotHeld,
+    NotLocked,
+    Ok,
+    Queued,
+    ServerError,
+    StillHeld,
+    VersionError,
+    WrongType,
+)
 from scripts import (
-    BUSY,
+    CALLER,
     DAY_US,
-    EDEADLINE,
-    EINVAL,
-    ESERVER,
-    EVERSION,
+    EXCLUSIVE,
     ME,
-    NOT_LOCKED,
-    NOT_OWNER,
+    NO_TTL,
     OTHER,
-    QUEUED,
-    REVOKED,
-    STILL_HELD,
-    TAKEN,
+    SHARED,
     TEXTS,
-    WRONGTYPE,
     Scripts,
     hold_id,
+    next_message,
     now_us,
     queue_entry,
 )
@@ -48,150 +60,175 @@ OTHER_TYPES = {
     "zset": ("ZADD", 1, "a"),
     "stream": ("XADD", "*", "f", "v"),
 }
+WAITER_QUEUED = int(CONSTANTS["WAITER_QUEUED"])
 
 
-class Case(unittest.TestCase):
-    def setUp(self):
-        self.client = SERVER.client()
-        self.addCleanup(self.client.close)
-        self.client.command("FLUSHALL")
-        self.client.command("CONFIG", "SET", "maxmemory", 0)
-        self.s = Scripts(self.client)
+class UpTo:
+    """Equals a number that is at most limit, and greater than limit - within."""
 
-    def command(self, *args):
-        return self.client.command(*args)
+    def __init__(self, limit, within=2000):
+        self.limit, self.within = limit, within
 
-    def put_other_type(self, kind, key="k"):
-        name, *args = OTHER_TYPES[kind]
-        self.command(name, key, *args)
+    def __eq__(self, number):
+        return self.limit - self.within < number <= self.limit
 
-    def set_lifetime_end(self, in_ms):
-        """Rewrite the grant so that its maximum lifetime ends in in_ms."""
-        token, _, lease, _ = self.s.grant()
-        since = now_us() // 1000 - 1000
-        self.command(
-            "HSET", "k", "@" + hold_id(1), f"{since}000 {token} {lease} {in_ms + 1000} v2 host"
-        )
-
-    def near(self, value, wanted, by=2000):
-        self.assertLessEqual(value, wanted)
-        self.assertGreater(value, wanted - by)
-
-    def near_after_conversion(self, ttl_ms, wanted, started_us):
-        """A script that converts a plain record can add the time that it has run to the TTL."""
-        elapsed_ms = (now_us() - started_us) // 1000
-        self.near(ttl_ms, wanted + elapsed_ms, by=2000 + elapsed_ms)
-
-    def check_invariants(self):
-        """One owner, a count equal to the number of hold ids, and a TTL on every key."""
-        if self.command("EXISTS", "k"):
-            [holder] = holders(self.command, "k")
-            self.assertEqual(holder["count"], len(holder["ids"]))
-        for key in self.command("KEYS", "*"):
-            if not key.startswith(b"pawl:f:"):
-                self.assertGreater(self.command("PTTL", key), 0, key)
+    def __repr__(self):
+        return f"UpTo({self.limit}, within={self.within})"
 
 
-class Acquire(Case):
-    def test_a_free_lock_is_granted(self):
+def just_now_us():
+    return UpTo(now_us(), within=10**6)
+
+
+def ttl_after_conversion(ttl_ms, started_us):
+    """A script that converts a plain record can add the time that it has run to the TTL."""
+    elapsed_ms = (now_us() - started_us) // 1000
+    return UpTo(ttl_ms + elapsed_ms, within=2000 + elapsed_ms)
+
+
+@pytest.fixture(scope="module")
+def server():
+    with SERVER:
+        yield SERVER
+
+
+@pytest.fixture
+def lock(server):
+    with server.client() as client:
+        client.command("FLUSHALL")
+        client.command("CONFIG", "SET", "maxmemory", 0)
+        yield Scripts(client)
+
+
+@pytest.fixture
+def redis(lock):
+    """A function that runs a command on the connection of the lock."""
+    return lock.client.command
+
+
+def put_other_type(redis, kind, key="k"):
+    name, *args = OTHER_TYPES[kind]
+    redis(name, key, *args)
+
+
+def set_lifetime_end(lock, *, in_ms):
+    """Rewrite the grant so that its maximum lifetime ends in in_ms."""
+    holder = lock.only_holder()
+    granted_ms = now_us() // 1000 - 1000
+    grant = f"{granted_ms}000 {holder.token} {holder.lease_ms} {in_ms + 1000} v2 host"
+    lock.client.command("HSET", "k", "@" + hold_id(1), grant)
+
+
+def add_waiter(lock, *, hold, client, age_s):
+    entry = queue_entry(hold=hold, subscriber=f"pawl:i:{client}")
+    lock.client.command("ZADD", lock.queue, now_us() - age_s * 10**6, entry)
+
+
+def handed_to(lock, reply):
+    """Return the hold of the caller's waiter that got a provisional grant from this release."""
+    assert reply == Ok()
+    assert len(reply.notification.split()) == 2, "expected a provisional grant"
+    waiter, token = reply.notification.split()
+    assert int(token) == lock.only_holder().token
+    assert lock.holds() == [int(waiter, 16)]
+    return int(waiter, 16)
+
+
+def check_invariants(redis):
+    """One owner, a count equal to the number of hold ids, and a TTL on every key."""
+    if redis("EXISTS", "k"):
+        [holder] = holders(redis, "k")
+        assert holder["count"] == len(holder["ids"])
+    for key in redis("KEYS", "*"):
+        if not key.startswith(b"pawl:f:"):
+            assert redis("PTTL", key) > 0, key
+
+
+class TestAcquire:
+    def test_a_free_lock_is_granted(self, lock, redis):
         before = now_us()
-        code, now, token, count, left, _ = self.s.acquire()
-        self.assertEqual((code, count, left), (0, 1, 30000))
-        self.assertGreaterEqual(now, before)
-        self.assertEqual(token, now)
-        self.assertEqual(
-            record(self.command, "k"),
-            {
-                f"{ME}:{hold_id(1)}": "1",
-                f"@{hold_id(1)}": f"{now} {token} 30000 180000 v2 host 12 345 abcdef01",
-            },
+        grant = lock.acquire()
+        assert grant == Ok(holds=1, ttl_ms=30000)
+        assert grant.now_us >= before
+        assert grant.token == grant.now_us
+        assert record(redis, "k") == {
+            f"{ME}:{hold_id(1)}": "1",
+            f"@{hold_id(1)}": f"{grant.now_us} {grant.token} 30000 180000 v2 host 12 345 abcdef01",
+        }
+        assert lock.pttl() == UpTo(30000)
+        assert redis("GET", lock.counter) == b"%d" % grant.token
+        assert redis("EXISTS", lock.queue) == 0
+        check_invariants(redis)
+
+    def test_unlimited_lifetime(self, lock):
+        lock.acquire(lifetime_ms=0)
+        assert lock.only_holder().lifetime_ms == 0
+
+    def test_lifetime_limits_the_first_ttl(self, lock):
+        assert lock.acquire(lease_ms=30000, lifetime_ms=1000) == Ok(ttl_ms=1000)
+        assert lock.pttl() == UpTo(1000)
+
+    def test_another_owner_is_busy(self, lock):
+        lock.acquire()
+        assert lock.acquire(hold=2, owner=OTHER) == Busy(ttl_ms=UpTo(30000))
+        assert len(lock.holds()) == 1
+
+    def test_same_owner_reenters(self, lock, redis):
+        token = lock.acquire().token
+        assert lock.acquire(hold=2) == Ok(token=token, holds=2, lifetime_left_ms=UpTo(180000))
+        check_invariants(redis)
+
+    def test_retry_returns_the_same_grant(self, lock, redis):
+        first = lock.acquire()
+        redis("PEXPIRE", "k", 5000)
+        assert lock.acquire() == Ok(
+            token=first.token, holds=1, ttl_ms=UpTo(30000), lifetime_left_ms=UpTo(180000)
         )
-        self.near(self.s.pttl(), 30000)
-        self.assertEqual(self.command("GET", "pawl:f:{0}"), b"%d" % token)
-        self.assertEqual(self.command("EXISTS", self.s.queue), 0)
-        self.check_invariants()
+        check_invariants(redis)
 
-    def test_unlimited_lifetime(self):
-        self.s.acquire(lifetime=0)
-        self.assertEqual(self.s.grant()[3], 0)
+    def test_reentry_never_shortens(self, lock):
+        token = lock.acquire(hold=1, lease_ms=10000).token
+        assert lock.acquire(hold=2, lease_ms=60000) == Ok(ttl_ms=60000)
+        assert lock.acquire(hold=3, lease_ms=10000) == Ok(ttl_ms=UpTo(60000))
+        assert lock.renew(token=token, lease_ms=10000) == Ok(ttl_ms=UpTo(60000))
+        assert lock.pttl() == UpTo(60000)
 
-    def test_lifetime_limits_the_first_ttl(self):
-        self.assertEqual(self.s.acquire(lease=30000, lifetime=1000)[4], 1000)
-        self.near(self.s.pttl(), 1000)
+    def test_reentry_respects_the_lifetime(self, lock, server):
+        lock.acquire(hold=1, lease_ms=1000, lifetime_ms=2000)
+        reply = lock.acquire(hold=2, lease_ms=60000, lifetime_ms=180000)
+        assert reply == Ok(ttl_ms=UpTo(2000), lifetime_left_ms=UpTo(2000))
+        with server.client() as second:
+            assert Scripts(second).acquire(hold=3, lease_ms=60000) == Ok(ttl_ms=UpTo(2000))
+        assert lock.pttl() == UpTo(2000)
 
-    def test_another_owner_is_busy(self):
-        self.s.acquire()
-        code, _, left, *_ = self.s.acquire(2, owner=OTHER)
-        self.assertEqual(code, BUSY)
-        self.near(left, 30000)
-        self.assertEqual(len(self.s.holds()), 1)
+    def test_a_late_request_does_nothing(self, lock, redis):
+        assert lock.acquire(not_after_us=now_us() - 1) == DeadlineError(now_us=just_now_us())
+        assert redis("DBSIZE") == 0
 
-    def test_same_owner_reenters(self):
-        token = self.s.acquire()[2]
-        code, _, again, count, _, end = self.s.acquire(2)
-        self.assertEqual((code, again, count), (0, token, 2))
-        self.near(end, 180000)
-        self.check_invariants()
+    def test_a_string_is_a_holder(self, lock, redis):
+        redis("SET", "k", "somebody", "PX", 5000)
+        assert lock.acquire() == Busy(ttl_ms=UpTo(5000))
+        redis("SET", "k", "somebody")
+        assert lock.acquire() == Busy(ttl_ms=NO_TTL)
+        assert redis("GET", "k") == b"somebody"
 
-    def test_retry_returns_the_same_grant(self):
-        first = self.s.acquire()
-        self.command("PEXPIRE", "k", 5000)
-        code, _, token, count, left, end = self.s.acquire()
-        self.assertEqual((code, token, count), (0, first[2], 1))
-        self.near(end, 180000)
-        self.near(left, 30000)
-        self.check_invariants()
-
-    def test_reentry_never_shortens(self):
-        token = self.s.acquire(1, lease=10000)[2]
-        self.assertEqual(self.s.acquire(2, lease=60000)[4], 60000)
-        self.near(self.s.acquire(3, lease=10000)[4], 60000)
-        reply = self.s.renew(("k", token, 10000))
-        self.near(reply[4], 60000)
-        self.near(self.s.pttl(), 60000)
-
-    def test_reentry_respects_the_lifetime(self):
-        self.s.acquire(1, lease=1000, lifetime=2000)
-        code, _, _, _, left, end = self.s.acquire(2, lease=60000, lifetime=180000)
-        self.assertEqual(code, 0)
-        self.near(left, 2000)
-        self.near(end, 2000)
-        with SERVER.client() as second:
-            self.near(Scripts(second).acquire(3, lease=60000)[4], 2000)
-        self.near(self.s.pttl(), 2000)
-
-    def test_a_late_request_does_nothing(self):
-        code, now = self.s.acquire(not_after=now_us() - 1)
-        self.assertEqual(code, EDEADLINE)
-        self.near(now, now_us(), 10**6)
-        self.assertEqual(self.command("DBSIZE"), 0)
-
-    def test_a_string_is_a_holder(self):
-        self.command("SET", "k", "somebody", "PX", 5000)
-        code, _, left, *_ = self.s.acquire()
-        self.assertEqual(code, BUSY)
-        self.near(left, 5000)
-        self.command("SET", "k", "somebody")
-        self.assertEqual(self.s.acquire()[2], -1)
-        self.assertEqual(self.command("GET", "k"), b"somebody")
-
-    def test_another_type_is_an_error(self):
+    def test_another_type_is_an_error(self, lock, redis):
         for kind in OTHER_TYPES:
-            self.command("DEL", "k")
-            self.put_other_type(kind)
-            self.assertEqual(self.s.acquire()[0], WRONGTYPE, kind)
-            self.assertEqual(self.command("TYPE", "k"), kind.encode())
+            redis("DEL", "k")
+            put_other_type(redis, kind)
+            assert lock.acquire() == WrongType(), kind
+            assert redis("TYPE", "k") == kind.encode()
 
-    def test_a_foreign_hash_is_a_holder_and_not_touched(self):
-        self.command("HSET", "k", "somebody", 1)
-        self.assertEqual(self.s.acquire()[2], -1)
-        self.command("PEXPIRE", "k", 90000)
-        self.near(self.s.acquire()[2], 90000)
-        self.command("DEL", "k")
-        self.command("HSET", "k", ME, 1)
-        self.assertEqual(self.s.acquire()[0], BUSY)
+    def test_a_foreign_hash_is_a_holder_and_not_touched(self, lock, redis):
+        redis("HSET", "k", "somebody", 1)
+        assert lock.acquire() == Busy(ttl_ms=NO_TTL)
+        redis("PEXPIRE", "k", 90000)
+        assert lock.acquire() == Busy(ttl_ms=UpTo(90000))
+        redis("DEL", "k")
+        redis("HSET", "k", ME, 1)
+        assert lock.acquire() == Busy()
 
-    def test_a_data_hash_is_wrong_type_and_unchanged(self):
+    def test_a_data_hash_is_wrong_type_and_unchanged(self, lock, redis):
         for fields in (
             ("name", "Ann"),
             ("apples", 2, "pears", 3),
@@ -204,532 +241,529 @@ class Acquire(Case):
             ("@id", 1),
         ):
             for ttl_ms in (None, 60000):
-                self.command("DEL", "k")
-                self.command("HSET", "k", *fields)
+                redis("DEL", "k")
+                redis("HSET", "k", *fields)
                 if ttl_ms:
-                    self.command("PEXPIRE", "k", ttl_ms)
-                before = self.client.hgetall("k")
+                    redis("PEXPIRE", "k", ttl_ms)
+                before = lock.client.hgetall("k")
                 replies = [
-                    self.s.acquire(),
-                    self.s.join(2, "subscriber"),
-                    self.s.inspect(),
-                    self.s.heartbeat(),
-                    self.s.force(),
-                    self.s.force(0, 1),
-                    self.s.force(0, 1, foreign=1),
+                    lock.acquire(),
+                    lock.join(hold=2, subscriber="subscriber"),
+                    lock.inspect(),
+                    lock.heartbeat(),
+                    lock.force(),
+                    lock.force(immediate=True),
+                    lock.force(immediate=True, allow_foreign=True),
                 ]
-                self.assertEqual([reply[0] for reply in replies], [WRONGTYPE] * 7, fields)
-                self.assertEqual(self.client.hgetall("k"), before)
-                self.assertEqual(self.command("KEYS", "*"), [b"k"])
+                assert replies == [WrongType()] * 7, fields
+                assert lock.client.hgetall("k") == before
+                assert redis("KEYS", "*") == [b"k"]
 
-    def test_persist_is_undone(self):
-        for owner, number in ((ME, 1), (ME, 2), (OTHER, 3)):
-            self.command("DEL", "k")
-            self.s.acquire()
-            self.command("PERSIST", "k")
-            started = now_us()
-            reply = self.s.acquire(number, owner=owner)
-            left = reply[4 if reply[0] == 0 else 2]
-            self.near_after_conversion(left, 30000, started)
-            self.near_after_conversion(self.s.pttl(), 30000, started)
+    def test_persist_is_undone(self, lock, redis):
+        for owner, hold in ((ME, 1), (ME, 2), (OTHER, 3)):
+            redis("DEL", "k")
+            lock.acquire()
+            redis("PERSIST", "k")
+            started_us = now_us()
+            reply = lock.acquire(hold=hold, owner=owner)
+            assert reply.ttl_ms == ttl_after_conversion(30000, started_us)
+            assert lock.pttl() == ttl_after_conversion(30000, started_us)
 
-    def test_ttl_above_the_longest_lease_is_repaired(self):
-        self.s.acquire()
-        self.command("PEXPIRE", "k", 3600000)
-        self.near(self.s.acquire(2, owner=OTHER)[2], 30000)
+    def test_ttl_above_the_longest_lease_is_repaired(self, lock, redis):
+        lock.acquire()
+        redis("PEXPIRE", "k", 3600000)
+        assert lock.acquire(hold=2, owner=OTHER) == Busy(ttl_ms=UpTo(30000))
 
-    def test_ttl_repair_respects_the_lifetime(self):
-        self.s.acquire()
-        self.set_lifetime_end(3000)
-        self.command("PERSIST", "k")
-        self.near(self.s.acquire(2, owner=OTHER)[2], 3000)
+    def test_ttl_repair_respects_the_lifetime(self, lock, redis):
+        lock.acquire()
+        set_lifetime_end(lock, in_ms=3000)
+        redis("PERSIST", "k")
+        assert lock.acquire(hold=2, owner=OTHER) == Busy(ttl_ms=UpTo(3000))
 
-    def test_a_revoked_lock_is_busy_for_its_owner_too(self):
-        self.s.acquire()
-        self.s.force()
-        self.assertEqual(self.s.acquire()[0], BUSY)
-        self.assertEqual(self.s.acquire(2)[0], BUSY)
+    def test_a_revoked_lock_is_busy_for_its_owner_too(self, lock):
+        lock.acquire()
+        lock.force()
+        assert lock.acquire() == Busy()
+        assert lock.acquire(hold=2) == Busy()
 
 
-class Token(Case):
-    def test_increases_with_every_grant(self):
+class TestToken:
+    def test_increases_with_every_grant(self, lock):
         last = 0
-        for number in range(50):
-            token = self.s.acquire(number)[2]
-            self.assertGreater(token, last)
-            self.s.release(number)
+        for hold in range(50):
+            token = lock.acquire(hold=hold).token
+            assert token > last
+            lock.release(hold=hold)
             last = token
 
-    def test_increases_after_backward_clock_step(self):
+    def test_increases_after_backward_clock_step(self, lock, redis):
         ahead = now_us() + 3600 * 10**6
-        self.command("SET", "pawl:f:{0}", ahead)
-        self.assertEqual(self.s.acquire()[2], ahead + 1)
-        self.assertEqual(self.command("GET", "pawl:f:{0}"), b"%d" % (ahead + 1))
+        redis("SET", lock.counter, ahead)
+        assert lock.acquire() == Ok(token=ahead + 1)
+        assert redis("GET", lock.counter) == b"%d" % (ahead + 1)
 
-    def test_first_grant_of_an_hour_renews_the_ttl_of_the_counter(self):
-        self.command("SET", "pawl:f:{0}", now_us() - 3600 * 10**6, "PX", 60000)
-        self.s.acquire()
-        self.assertGreater(self.command("PTTL", "pawl:f:{0}"), DAY_US / 1000)
+    def test_first_grant_of_an_hour_renews_the_ttl_of_the_counter(self, lock, redis):
+        redis("SET", lock.counter, now_us() - 3600 * 10**6, "PX", 60000)
+        lock.acquire()
+        assert redis("PTTL", lock.counter) > DAY_US / 1000
 
-    def test_increases_after_data_loss(self):
-        first = self.s.acquire()[2]
-        self.command("FLUSHALL")
-        self.assertGreater(self.s.acquire(2)[2], first)
+    def test_increases_after_data_loss(self, lock, redis):
+        first = lock.acquire().token
+        redis("FLUSHALL")
+        assert lock.acquire(hold=2).token > first
 
-    def test_respects_the_minimum(self):
+    def test_respects_the_minimum(self, lock):
         min_token = now_us() + 3600 * 10**6
-        self.assertEqual(self.s.acquire(min_token=min_token)[2], min_token)
-        self.s.release()
-        self.assertEqual(self.s.acquire(min_token=min_token)[2], min_token + 1)
+        assert lock.acquire(min_token=min_token) == Ok(token=min_token)
+        lock.release()
+        assert lock.acquire(min_token=min_token) == Ok(token=min_token + 1)
 
-    def test_minimum_far_ahead_is_ignored(self):
-        self.near(self.s.acquire(min_token=now_us() + 2 * DAY_US)[2], now_us(), 10**6)
+    def test_minimum_far_ahead_is_ignored(self, lock):
+        assert lock.acquire(min_token=now_us() + 2 * DAY_US) == Ok(token=just_now_us())
 
-    def test_minimum_near_the_counter_applies(self):
+    def test_minimum_near_the_counter_applies(self, lock, redis):
         ahead = now_us() + 2 * DAY_US
-        self.command("SET", "pawl:f:{0}", ahead)
-        self.assertEqual(self.s.acquire(min_token=ahead + 1000)[2], ahead + 1000)
+        redis("SET", lock.counter, ahead)
+        assert lock.acquire(min_token=ahead + 1000) == Ok(token=ahead + 1000)
 
-    def test_sixteen_digits_stay_exact(self):
-        self.command("SET", "pawl:f:{0}", 9007199254740000)
-        self.assertEqual(self.s.acquire()[2], 9007199254740001)
-        self.assertEqual(self.s.grant()[0], 9007199254740001)
-        self.assertEqual(self.command("GET", "pawl:f:{0}"), b"9007199254740001")
-        self.assertEqual(self.s.renew(("k", 9007199254740001, 30000))[2:], [])
-        self.assertEqual(self.s.renew(("k", 9007199254740000, 30000))[3], TAKEN)
+    def test_sixteen_digits_stay_exact(self, lock, redis):
+        redis("SET", lock.counter, 9007199254740000)
+        assert lock.acquire() == Ok(token=9007199254740001)
+        assert lock.only_holder().token == 9007199254740001
+        assert redis("GET", lock.counter) == b"9007199254740001"
+        assert lock.renew(token=9007199254740001, lease_ms=30000) == Ok(is_short=True)
+        assert lock.renew(token=9007199254740000, lease_ms=30000) == LostTaken()
 
-    def test_corrupt_counter_is_replaced(self):
+    def test_corrupt_counter_is_replaced(self, lock, redis):
         for value in ("", "abc", "-5", "nan", "inf", "9007199254740993"):
-            self.command("DEL", "k")
-            self.command("SET", "pawl:f:{0}", value)
-            self.near(self.s.acquire()[2], now_us(), 10**6)
+            redis("DEL", "k")
+            redis("SET", lock.counter, value)
+            assert lock.acquire() == Ok(token=just_now_us())
 
-    def test_a_counter_of_another_type_is_refused_before_any_write(self):
-        self.put_other_type("list", "pawl:f:{0}")
-        code, _, text = self.s.acquire()
-        self.assertEqual(code, ESERVER)
-        self.assertIn(b"WRONGTYPE", text)
-        self.assertEqual(self.command("EXISTS", "k"), 0)
+    def test_a_counter_of_another_type_is_refused_before_any_write(self, lock, redis):
+        put_other_type(redis, "list", lock.counter)
+        reply = lock.acquire()
+        assert reply == ServerError()
+        assert b"WRONGTYPE" in reply.message
+        assert redis("EXISTS", "k") == 0
 
 
-class Release(Case):
-    def test_last_release_deletes_the_lock(self):
-        self.s.acquire(1)
-        self.s.acquire(2)
-        self.assertEqual(self.s.release(2)[::2], [STILL_HELD, 1])
-        self.check_invariants()
-        self.assertEqual(self.s.release(1)[::2], [0, 0])
-        self.assertEqual(self.command("EXISTS", "k", self.s.queue), 0)
+class TestRelease:
+    def test_last_release_deletes_the_lock(self, lock, redis):
+        lock.acquire(hold=1)
+        lock.acquire(hold=2)
+        assert lock.release(hold=2) == StillHeld(holds=1)
+        check_invariants(redis)
+        assert lock.release(hold=1) == Ok(holds=0)
+        assert redis("EXISTS", "k", lock.queue) == 0
 
-    def test_a_resend_counts_once(self):
-        self.s.acquire(1)
-        self.s.acquire(2)
-        self.s.release(2)
-        self.assertEqual(self.s.release(2)[0], NOT_OWNER)
-        self.check_invariants()
-        self.s.release(1)
-        self.assertEqual(self.s.release(1)[0], NOT_OWNER)
+    def test_a_resend_counts_once(self, lock, redis):
+        lock.acquire(hold=1)
+        lock.acquire(hold=2)
+        lock.release(hold=2)
+        assert lock.release(hold=2) == NotHeld()
+        check_invariants(redis)
+        lock.release(hold=1)
+        assert lock.release(hold=1) == NotHeld()
 
-    def test_partial_release_keeps_the_ttl(self):
-        self.s.acquire(1, lease=10000)
-        self.s.acquire(2, lease=60000)
-        self.s.release(2)
-        self.near(self.s.pttl(), 60000)
+    def test_partial_release_keeps_the_ttl(self, lock):
+        lock.acquire(hold=1, lease_ms=10000)
+        lock.acquire(hold=2, lease_ms=60000)
+        lock.release(hold=2)
+        assert lock.pttl() == UpTo(60000)
         # A contender's TTL repair must not shorten it either.
-        self.near(self.s.acquire(3, owner=OTHER)[2], 60000)
+        assert lock.acquire(hold=3, owner=OTHER) == Busy(ttl_ms=UpTo(60000))
 
-    def test_another_id_or_owner_releases_nothing(self):
-        self.s.acquire(1)
-        self.assertEqual(self.s.release(2)[0], NOT_OWNER)
-        self.assertEqual(len(self.s.holds()), 1)
+    def test_another_id_or_owner_releases_nothing(self, lock):
+        lock.acquire(hold=1)
+        assert lock.release(hold=2) == NotHeld()
+        assert len(lock.holds()) == 1
 
-    def test_other_key_types_report_not_owner(self):
+    def test_other_key_types_report_not_held(self, lock, redis):
         for kind in OTHER_TYPES:
-            self.command("DEL", "k")
-            self.put_other_type(kind)
-            self.assertEqual(self.s.release()[0], NOT_OWNER)
-            self.assertEqual(self.command("EXISTS", "k"), 1)
-        self.command("SET", "k", "v")
-        self.assertEqual(self.s.release()[0], NOT_OWNER)
+            redis("DEL", "k")
+            put_other_type(redis, kind)
+            assert lock.release() == NotHeld()
+            assert redis("EXISTS", "k") == 1
+        redis("SET", "k", "v")
+        assert lock.release() == NotHeld()
 
-    def test_delayed_acquire_after_release_is_rejected(self):
+    def test_delayed_acquire_after_release_is_rejected(self, lock, redis):
         """The first attempt arrives after its retry was granted and released."""
-        self.s.acquire(1)
+        lock.acquire(hold=1)
         until = now_us() + 3 * 10**6
-        self.assertEqual(self.s.release(1, tombstone=until)[0], 0)
-        self.check_invariants()
-        self.assertEqual(self.s.acquire(1)[0], NOT_OWNER)
-        self.assertEqual(self.command("EXISTS", "k"), 0)
-        self.near(self.command("PTTL", self.s.tombstones), 3001)
-        self.assertEqual(self.s.acquire(2)[0], 0)
-        self.assertEqual(self.s.acquire(1)[0], NOT_OWNER)
+        assert lock.release(hold=1, tombstone_until_us=until) == Ok()
+        check_invariants(redis)
+        assert lock.acquire(hold=1) == NotHeld()
+        assert redis("EXISTS", "k") == 0
+        assert redis("PTTL", lock.tombstones) == UpTo(3001)
+        assert lock.acquire(hold=2) == Ok()
+        assert lock.acquire(hold=1) == NotHeld()
 
-    def test_cancel_before_acquire_leaves_a_tombstone(self):
-        self.assertEqual(self.s.release(1, tombstone=now_us() + 60 * 10**6)[0], NOT_OWNER)
-        self.near(self.command("PTTL", self.s.tombstones), 60001)
-        self.assertEqual(self.s.acquire(1)[0], NOT_OWNER)
-        self.s.release(2, tombstone=now_us() + 10**6)
-        self.near(self.command("PTTL", self.s.tombstones), 60001)
+    def test_cancel_before_acquire_leaves_a_tombstone(self, lock, redis):
+        assert lock.release(hold=1, tombstone_until_us=now_us() + 60 * 10**6) == NotHeld()
+        assert redis("PTTL", lock.tombstones) == UpTo(60001)
+        assert lock.acquire(hold=1) == NotHeld()
+        lock.release(hold=2, tombstone_until_us=now_us() + 10**6)
+        assert redis("PTTL", lock.tombstones) == UpTo(60001)
 
-    def test_old_tombstones_are_swept(self):
-        self.s.release(999, tombstone=now_us() + 10**8)
-        for number in range(10):
-            self.s.release(number, tombstone=now_us() - 1)
-        self.assertEqual(self.command("ZCARD", self.s.tombstones), 1)
+    def test_old_tombstones_are_swept(self, lock, redis):
+        lock.release(hold=999, tombstone_until_us=now_us() + 10**8)
+        for hold in range(10):
+            lock.release(hold=hold, tombstone_until_us=now_us() - 1)
+        assert redis("ZCARD", lock.tombstones) == 1
 
-    def test_release_and_renew_work_at_maxmemory(self):
-        self.s.acquire(1)
-        self.s.acquire(2)
-        self.s.acquire(3)
-        token = self.s.grant()[0]
-        self.command("CONFIG", "SET", "maxmemory", 1)
-        code, _, text = self.s.acquire(4)
-        self.assertEqual(code, ESERVER)
-        self.assertIn(b"OOM", text)
-        self.command("PEXPIRE", "k", 5000)
-        self.assertEqual(self.s.renew(("k", token, 30000))[2:], [])
-        self.near(self.s.pttl(), 30000)
-        self.assertEqual(self.s.release(3)[::2], [STILL_HELD, 2])
-        self.assertEqual(self.s.release(2, tombstone=now_us() + 10**6)[0], STILL_HELD)
-        self.assertEqual(self.s.release(1)[0], 0)
-        self.assertEqual(Scripts(self.client, "free").acquire()[0], ESERVER)
-        self.assertEqual(self.command("EXISTS", "free"), 0)
+    def test_release_and_renew_work_at_maxmemory(self, lock, redis):
+        lock.acquire(hold=1)
+        lock.acquire(hold=2)
+        lock.acquire(hold=3)
+        token = lock.only_holder().token
+        redis("CONFIG", "SET", "maxmemory", 1)
+        reply = lock.acquire(hold=4)
+        assert reply == ServerError()
+        assert b"OOM" in reply.message
+        redis("PEXPIRE", "k", 5000)
+        assert lock.renew(token=token, lease_ms=30000) == Ok(is_short=True)
+        assert lock.pttl() == UpTo(30000)
+        assert lock.release(hold=3) == StillHeld(holds=2)
+        assert lock.release(hold=2, tombstone_until_us=now_us() + 10**6) == StillHeld()
+        assert lock.release(hold=1) == Ok()
+        assert Scripts(lock.client, "free").acquire() == ServerError()
+        assert redis("EXISTS", "free") == 0
 
 
-class PlainRelease(Case):
+class TestPlainRelease:
     """HDEL of the two fields that are named after the hold id."""
 
-    def test_it_frees_only_its_own_lock(self):
-        token = self.s.acquire(1)[2]
-        self.s.renew(("k", token, 30000), holds=f"{hold_id(1)}:0:2 ")
-        self.s.acquire(1)
-        self.assertEqual([self.s.release_plain(2), self.s.release_plain(1)], [0, 2])
-        self.assertEqual(self.s.acquire(2, owner=OTHER)[0], 0)
-        self.assertEqual((self.s.release_plain(1), self.s.holds()), (0, [2]))
+    def test_it_frees_only_its_own_lock(self, lock):
+        token = lock.acquire(hold=1).token
+        lock.renew(token=token, lease_ms=30000, holds=f"{hold_id(1)}:0:2 ")
+        lock.acquire(hold=1)
+        assert lock.release_plain(hold=2) == 0
+        assert lock.release_plain(hold=1) == 2
+        assert lock.acquire(hold=2, owner=OTHER) == Ok()
+        assert lock.release_plain(hold=1) == 0
+        assert lock.holds() == [2]
 
-    def test_it_changes_nothing_after_a_conversion(self):
+    def test_it_changes_nothing_after_a_conversion(self, lock, redis):
         for convert in (
-            lambda _: self.s.acquire(2),
-            self.s.force,
-            lambda token: self.s.extend(1, token, 60000),
+            lambda _: lock.acquire(hold=2),
+            lambda token: lock.force(token=token),
+            lambda token: lock.renew(token=token, lease_ms=60000),
         ):
-            self.command("DEL", "k")
-            convert(self.s.acquire(1)[2])
-            self.assertEqual(self.s.release_plain(1), 0)
-            self.assertIn(1, self.s.holds())
+            redis("DEL", "k")
+            convert(lock.acquire(hold=1).token)
+            assert lock.release_plain(hold=1) == 0
+            assert 1 in lock.holds()
 
-    def test_the_script_after_it_serves_the_queue(self):
-        self.s.acquire(1)
-        self.s.join(2, "pawl:i:me")
-        self.s.release_plain(1)
-        self.assertEqual(self.s.release(1, subscriber="pawl:i:me")[0], NOT_OWNER)
-        self.assertEqual(self.s.holds(), [2])
+    def test_the_script_after_it_serves_the_queue(self, lock):
+        lock.acquire(hold=1)
+        lock.join(hold=2, subscriber=CALLER)
+        lock.release_plain(hold=1)
+        assert lock.release(hold=1, subscriber=CALLER) == NotHeld()
+        assert lock.holds() == [2]
 
 
-class Handoff(Case):
-    def setUp(self):
-        super().setUp()
-        self.s.acquire(1)
+class TestHandoff:
+    @pytest.fixture(autouse=True)
+    def held(self, lock):
+        lock.acquire(hold=1)
 
-    def handed_to(self, reply):
-        """Return the number of the caller's waiter that got the lock."""
-        code, _, _, notification = reply
-        waiter, token = notification.split()
-        self.assertEqual((code, int(token)), (0, self.s.grant()[0]))
-        self.assertEqual(self.s.holds(), [int(waiter, 16)])
-        return int(waiter, 16)
+    def test_first_waiter_gets_a_provisional_grant(self, lock):
+        for hold in (2, 3):
+            assert lock.join(hold=hold, subscriber=CALLER) == Queued()
+        assert handed_to(lock, lock.release(hold=1, subscriber=CALLER)) == 2
+        assert lock.pttl() == UpTo(1500)
+        assert lock.only_holder().lease_ms == 30000
 
-    def test_first_waiter_gets_a_provisional_grant(self):
-        for number in (2, 3):
-            self.assertEqual(self.s.join(number, "pawl:i:me")[0], QUEUED)
-        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
-        self.near(self.s.pttl(), 1500)
-        self.assertEqual(self.s.grant()[2], 30000)
+    def test_successor_of_the_release_gets_the_full_lease(self, lock):
+        lock.join(hold=2, subscriber=CALLER)
+        reply = lock.release(hold=1, subscriber=CALLER, successor=hold_id(2))
+        _waiter, _token, lease = reply.notification.split()
+        assert lease == b"full"
+        assert lock.pttl() == UpTo(30000)
 
-    def test_successor_of_the_release_gets_the_full_lease(self):
-        self.s.join(2, "pawl:i:me")
-        reply = self.s.release(1, subscriber="pawl:i:me", successor=hold_id(2))
-        self.assertEqual(reply[3].split()[2], b"full")
-        self.near(self.s.pttl(), 30000)
+    def test_successor_neither_overtakes_nor_vouches_for_another_waiter(self, lock):
+        for hold in (2, 3):
+            lock.join(hold=hold, subscriber=CALLER)
+        entries = [queue_entry(hold=hold, subscriber=CALLER) for hold in (2, 3)]
+        lock.heartbeat(*entries, successor=hold_id(3))
+        reply = lock.release(hold=1, subscriber=CALLER, successor=hold_id(3))
+        assert handed_to(lock, reply) == 2
+        assert lock.pttl() == UpTo(1500)
 
-    def test_successor_neither_overtakes_nor_vouches_for_another_waiter(self):
-        for number in (2, 3):
-            self.s.join(number, "pawl:i:me")
-        entries = [queue_entry(number, "pawl:i:me") for number in (2, 3)]
-        self.s.heartbeat(*entries, successor=hold_id(3))
-        reply = self.s.release(1, subscriber="pawl:i:me", successor=hold_id(3))
-        self.assertEqual(self.handed_to(reply), 2)
-        self.near(self.s.pttl(), 1500)
-
-    def test_successor_of_an_old_heartbeat_gets_a_provisional_grant(self):
-        self.s.join(2, "pawl:i:me")
-        self.s.heartbeat(queue_entry(2, "pawl:i:me"), successor=hold_id(2))
-        self.assertIsNotNone(self.command("ZSCORE", self.s.heartbeats, "@" + hold_id(2)))
+    def test_successor_of_an_old_heartbeat_gets_a_provisional_grant(self, lock, redis):
+        lock.join(hold=2, subscriber=CALLER)
+        lock.heartbeat(queue_entry(hold=2, subscriber=CALLER), successor=hold_id(2))
+        assert redis("ZSCORE", lock.heartbeats, "@" + hold_id(2)) is not None
         time.sleep(0.11)
-        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
-        self.near(self.s.pttl(), 1500)
+        assert handed_to(lock, lock.release(hold=1, subscriber=CALLER)) == 2
+        assert lock.pttl() == UpTo(1500)
 
-    def test_provisional_grant_allows_for_slow_replies(self):
-        self.s.send_acquire(queue_entry(2, "pawl:i:me"), latency_us=4 * 10**6)
-        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
-        self.near(self.s.pttl(), 5500)
+    def test_provisional_grant_allows_for_slow_replies(self, lock):
+        lock.join(hold=2, subscriber=CALLER, latency_us=4 * 10**6)
+        assert handed_to(lock, lock.release(hold=1, subscriber=CALLER)) == 2
+        assert lock.pttl() == UpTo(5500)
 
-    def test_retry_that_finds_a_provisional_grant_gets_the_full_lease(self):
-        self.s.join(2, "pawl:i:me")
-        self.s.release(1, subscriber="pawl:i:me")
-        self.assertEqual(self.s.join(2, "pawl:i:me")[4], 30000)
+    def test_retry_that_finds_a_provisional_grant_gets_the_full_lease(self, lock):
+        lock.join(hold=2, subscriber=CALLER)
+        lock.release(hold=1, subscriber=CALLER)
+        assert lock.join(hold=2, subscriber=CALLER) == Ok(ttl_ms=30000)
 
-    def test_unsubscribed_waiter_is_skipped(self):
-        self.s.join(2, "pawl:i:unsubscribed")
-        self.s.join(3, "pawl:i:me")
-        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
+    def test_unsubscribed_waiter_is_skipped(self, lock):
+        lock.join(hold=2, subscriber="pawl:i:unsubscribed")
+        lock.join(hold=3, subscriber=CALLER)
+        assert handed_to(lock, lock.release(hold=1, subscriber=CALLER)) == 3
 
-    def test_timed_out_waiter_is_skipped(self):
-        self.s.join(2, "pawl:i:me", deadline=now_us() - 1)
-        self.s.join(3, "pawl:i:me")
-        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
+    def test_timed_out_waiter_is_skipped(self, lock):
+        lock.join(hold=2, subscriber=CALLER, deadline_us=now_us() - 1)
+        lock.join(hold=3, subscriber=CALLER)
+        assert handed_to(lock, lock.release(hold=1, subscriber=CALLER)) == 3
 
-    def test_dead_polling_waiter_is_skipped_after_backward_clock_step(self):
-        self.s.join(2, "~awl:i:dead")
-        entry, ticket = self.command("ZRANGE", self.s.queue, 0, 0, "WITHSCORES")
-        self.command("ZADD", self.s.queue, int(ticket) + 3600 * 10**6, entry)
-        self.s.join(3, "pawl:i:me")  # Queued second, although the clock is an hour earlier.
-        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 3)
+    def test_dead_polling_waiter_is_skipped_after_backward_clock_step(self, lock, redis):
+        lock.join(hold=2, subscriber="~awl:i:dead")
+        entry, ticket = redis("ZRANGE", lock.queue, 0, 0, "WITHSCORES")
+        redis("ZADD", lock.queue, int(ticket) + 3600 * 10**6, entry)
+        # It is queued second, although the clock is an hour earlier.
+        lock.join(hold=3, subscriber=CALLER)
+        assert handed_to(lock, lock.release(hold=1, subscriber=CALLER)) == 3
 
-    def test_order_survives_backward_clock_step(self):
+    def test_order_survives_backward_clock_step(self, lock, redis):
         """Waiter 3 joins with the ticket of its first attempt, made before it subscribed."""
-        self.s.join(2, "pawl:i:me")
-        entry, ticket = self.command("ZRANGE", self.s.queue, 0, 0, "WITHSCORES")
-        self.command("ZADD", self.s.queue, int(ticket) + 3600 * 10**6, entry)
-        self.s.join(3, "pawl:i:me", ticket=now_us() - 1000)
-        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
+        lock.join(hold=2, subscriber=CALLER)
+        entry, ticket = redis("ZRANGE", lock.queue, 0, 0, "WITHSCORES")
+        redis("ZADD", lock.queue, int(ticket) + 3600 * 10**6, entry)
+        lock.join(hold=3, subscriber=CALLER, ticket=now_us() - 1000)
+        assert handed_to(lock, lock.release(hold=1, subscriber=CALLER)) == 2
 
-    def test_new_waiter_is_last_after_backward_clock_step(self):
-        self.s.join(2, "pawl:i:me")
-        self.command("ZADD", self.s.queue, now_us() + 3600 * 10**6, queue_entry(2, "pawl:i:me"))
-        self.s.join(3, "pawl:i:me")
-        self.assertEqual(self.handed_to(self.s.release(1, subscriber="pawl:i:me")), 2)
+    def test_new_waiter_is_last_after_backward_clock_step(self, lock, redis):
+        lock.join(hold=2, subscriber=CALLER)
+        redis("ZADD", lock.queue, now_us() + 3600 * 10**6, queue_entry(hold=2, subscriber=CALLER))
+        lock.join(hold=3, subscriber=CALLER)
+        assert handed_to(lock, lock.release(hold=1, subscriber=CALLER)) == 2
 
-    def test_heartbeat_and_handoff_work_at_maxmemory(self):
-        self.s.join(2, "pawl:i:me")
-        entry = self.command("ZRANGE", self.s.queue, 0, 0)[0]
-        self.command("ZADD", self.s.queue, now_us() - 60 * 10**6, entry)
-        with SERVER.client() as listener:
-            listener.command("SUBSCRIBE", "pawl:i:me")  # Redis 8.8 refuses this at maxmemory.
-            self.command("CONFIG", "SET", "maxmemory", 1)
-            reply = self.s.heartbeat(entry)
-            self.assertEqual((reply[0], reply[5:]), (0, [-1]))
-            self.assertEqual(self.s.release(1)[0], 0)
-        self.assertEqual(self.s.holds(), [2])
+    def test_heartbeat_and_handoff_work_at_maxmemory(self, lock, redis, server):
+        lock.join(hold=2, subscriber=CALLER)
+        [entry] = redis("ZRANGE", lock.queue, 0, 0)
+        redis("ZADD", lock.queue, now_us() - 60 * 10**6, entry)
+        with server.client() as listener:
+            listener.command("SUBSCRIBE", CALLER)  # Redis 8.8 refuses this at maxmemory.
+            redis("CONFIG", "SET", "maxmemory", 1)
+            assert lock.heartbeat(entry) == Ok(waiters=[WAITER_QUEUED])
+            assert lock.release(hold=1) == Ok()
+        assert lock.holds() == [2]
 
-    def test_canceled_grant_goes_to_the_next_waiter(self):
-        self.s.join(2, "pawl:i:me")
-        self.s.join(3, "pawl:i:me")
-        self.s.release(1, subscriber="pawl:i:me")
-        self.assertEqual(self.handed_to(self.s.release(2, OTHER, now_us() + 10**6, "pawl:i:me")), 3)
+    def test_canceled_grant_goes_to_the_next_waiter(self, lock):
+        lock.join(hold=2, subscriber=CALLER)
+        lock.join(hold=3, subscriber=CALLER)
+        lock.release(hold=1, subscriber=CALLER)
+        reply = lock.release(
+            hold=2, owner=OTHER, tombstone_until_us=now_us() + 10**6, subscriber=CALLER
+        )
+        assert handed_to(lock, reply) == 3
 
-    def test_holder_does_not_queue_behind_waiters(self):
-        self.s.join(2, "pawl:i:me")
-        for number, count in ((1, 1), (3, 2)):
-            reply = self.s.send_acquire(hold_text(hold_id(number), ME, subscriber="pawl:i:me"))
-            self.assertEqual((reply[0], reply[3]), (0, count))
+    def test_holder_does_not_queue_behind_waiters(self, lock):
+        lock.join(hold=2, subscriber=CALLER)
+        for hold, count in ((1, 1), (3, 2)):
+            reply = lock.send_acquire(hold_text(hold_id(hold), ME, subscriber=CALLER))
+            assert reply == Ok(holds=count)
 
-    def test_canceled_waiter_does_not_queue_behind_others(self):
-        self.s.join(2, "pawl:i:me")
-        self.s.release(3, OTHER, tombstone=now_us() + 10**8)
-        self.assertEqual(self.s.join(3, "pawl:i:me")[0], NOT_OWNER)
+    def test_canceled_waiter_does_not_queue_behind_others(self, lock):
+        lock.join(hold=2, subscriber=CALLER)
+        lock.release(hold=3, owner=OTHER, tombstone_until_us=now_us() + 10**8)
+        assert lock.join(hold=3, subscriber=CALLER) == NotHeld()
 
-    def test_last_waiter_leaves_no_key(self):
-        self.s.join(2, "pawl:i:me")
-        self.s.heartbeat()
-        self.s.release(hold=queue_entry(2, "pawl:i:me"))
-        self.assertEqual(sorted(self.command("KEYS", "*")), [b"k", b"pawl:f:{0}"])
+    def test_last_waiter_leaves_no_key(self, lock, redis):
+        lock.join(hold=2, subscriber=CALLER)
+        lock.heartbeat()
+        lock.release(entry=queue_entry(hold=2, subscriber=CALLER))
+        assert sorted(redis("KEYS", "*")) == [b"k", b"pawl:f:{0}"]
 
-    def test_a_newcomer_does_not_overtake(self):
-        self.s.join(2, "pawl:i:other")
-        self.command("DEL", "k")
-        with SERVER.client() as listener:
+    def test_a_newcomer_does_not_overtake(self, lock, redis, server):
+        lock.join(hold=2, subscriber="pawl:i:other")
+        redis("DEL", "k")
+        with server.client() as listener:
             listener.command("SUBSCRIBE", "pawl:i:other")
-            self.assertEqual(self.s.acquire(3)[0], BUSY)
-        self.assertEqual(self.s.holds(), [2])
+            assert lock.acquire(hold=3) == Busy()
+        assert lock.holds() == [2]
 
 
-class FormatVersion(Case):
-    def test_record_of_another_version_is_an_error_and_unchanged(self):
+class TestFormatVersion:
+    def test_record_of_another_version_is_an_error_and_unchanged(self, lock, redis):
         for fields in (
             (ME, 1, "@t", "7 1 30000 0 v1", "@w", "host", "@h" + hold_id(1), 30000),
             ("@t", "m1 0 1 2 v1", "@o " + ME, f"7 1 0 30000 2 0 0\n{hold_id(1)} \nhost"),
             (f"{ME}:{hold_id(9)}", 1, "@" + hold_id(9), "7 1 30000 0 v3 host"),
         ):
-            self.command("DEL", "k")
-            self.command("HSET", "k", *fields)
-            before = self.client.hgetall("k")
+            redis("DEL", "k")
+            redis("HSET", "k", *fields)
+            before = lock.client.hgetall("k")
             replies = [
-                self.s.acquire(),
-                self.s.join(2, "pawl:i:me"),
-                self.s.inspect(),
-                self.s.force(),
-                self.s.heartbeat(),
-                self.s.force(0, 1, 1),
+                lock.acquire(),
+                lock.join(hold=2, subscriber=CALLER),
+                lock.inspect(),
+                lock.force(),
+                lock.heartbeat(),
+                lock.force(immediate=True, allow_foreign=True),
             ]
-            self.assertEqual([reply[0] for reply in replies], [EVERSION] * 6)
-            self.assertEqual(self.s.renew(("k", 7, 30000))[3], TAKEN)
-            self.assertEqual((self.s.release_plain(), self.s.release()[0]), (0, NOT_OWNER))
-            self.assertEqual((self.client.hgetall("k"), self.s.pttl()), (before, -1))
+            assert replies == [VersionError()] * 6
+            assert lock.renew(token=7, lease_ms=30000) == LostTaken()
+            assert lock.release_plain() == 0
+            assert lock.release() == NotHeld()
+            assert lock.client.hgetall("k") == before
+            assert lock.pttl() == NO_TTL
 
-    def test_queue_of_another_version_is_an_error_and_unchanged(self):
+    def test_queue_of_another_version_is_an_error_and_unchanged(self, lock, redis):
         for entry in (
             f"w{hold_id(2)}\npawl:i:old\nv1 0 0\n30000\n0\n0\n1\n{OTHER}\nhost",
-            queue_entry(2, "pawl:i:new").replace("v2", "v3"),
+            queue_entry(hold=2, subscriber="pawl:i:new").replace("v2", "v3"),
         ):
-            self.command("FLUSHALL")
-            self.s.acquire(1)
-            self.command("ZADD", self.s.queue, 1, entry)
-            self.assertEqual(self.s.release(1)[0], 0)
-            replies = [self.s.acquire(3), self.s.join(4, "pawl:i:me"), self.s.heartbeat()]
-            self.assertEqual([reply[0] for reply in replies], [EVERSION] * 3)
-            self.assertEqual(self.command("ZRANGE", self.s.queue, 0, -1), [entry.encode()])
-            self.assertEqual(self.command("EXISTS", "k"), 0)
+            redis("FLUSHALL")
+            lock.acquire(hold=1)
+            redis("ZADD", lock.queue, 1, entry)
+            assert lock.release(hold=1) == Ok()
+            replies = [lock.acquire(hold=3), lock.join(hold=4, subscriber=CALLER), lock.heartbeat()]
+            assert replies == [VersionError()] * 3
+            assert redis("ZRANGE", lock.queue, 0, -1) == [entry.encode()]
+            assert redis("EXISTS", "k") == 0
 
 
-class Renew(Case):
-    def test_reply_omits_fully_renewed_locks(self):
-        locks = []
-        for i in range(20):
-            lock = Scripts(self.client, f"k{i}")
-            locks.append((f"k{i}", lock.acquire()[2], 30000))
-            self.command("PEXPIRE", f"k{i}", 20000)
-        reply = self.s.renew(*locks)
-        self.assertEqual((reply[0], len(reply)), (0, 2))
-        for name, _, _ in locks:
-            self.near(self.command("PTTL", name), 30000)
+class TestRenew:
+    def test_reply_omits_fully_renewed_locks(self, lock, redis):
+        tokens = {}
+        for name in (f"k{i}" for i in range(20)):
+            tokens[name] = Scripts(lock.client, name).acquire().token
+            redis("PEXPIRE", name, 20000)
+        assert lock.renew_all(tokens, lease_ms=30000) == Ok(locks=[])
+        for name in tokens:
+            assert redis("PTTL", name) == UpTo(30000)
 
-    def test_lost_lock_does_not_fail_the_batch(self):
-        tokens = [Scripts(self.client, f"k{i}").acquire()[2] for i in range(4)]
-        self.command("SET", "k1", "string")
-        self.command("DEL", "k2")
-        reply = self.s.renew(*[(f"k{i}", tokens[i], 30000) for i in range(4)])
-        self.assertEqual(reply[2:], [2, TAKEN, 0, 3, TAKEN, 0])
-        self.assertEqual(self.command("EXISTS", "k2"), 0)
-        self.near(self.command("PTTL", "k3"), 30000)
-
-    def test_another_token_is_taken(self):
-        token = self.s.acquire()[2]
-        self.assertEqual(self.s.renew(("k", token - 1, 30000))[2:], [1, TAKEN, 0])
-
-    def test_the_same_token_of_another_owner_is_taken(self):
-        token = self.s.acquire()[2]
-        self.assertEqual(
-            self.s.renew(("k", token, 60000), owner=OTHER, number=2)[2:], [1, TAKEN, 0]
+    def test_lost_lock_does_not_fail_the_batch(self, lock, redis):
+        tokens = {f"k{i}": Scripts(lock.client, f"k{i}").acquire().token for i in range(4)}
+        redis("SET", "k1", "string")
+        redis("DEL", "k2")
+        assert lock.renew_all(tokens, lease_ms=30000) == Ok(
+            locks=[LostTaken(name="k1", ttl_ms=0), LostTaken(name="k2", ttl_ms=0)]
         )
-        self.near(self.s.pttl(), 30000)
+        assert redis("EXISTS", "k2") == 0
+        assert redis("PTTL", "k3") == UpTo(30000)
 
-    def test_a_revoked_lock_is_not_renewed(self):
-        token = self.s.acquire()[2]
-        self.assertEqual(self.s.force()[0], 0)
-        place, code, left = self.s.renew(("k", token, 60000))[2:]
-        self.assertEqual((place, code), (1, REVOKED))
-        self.near(left, 30000)
-        self.near(self.s.pttl(), 30000)
-        self.assertEqual(self.s.renew(("k", token, 30000))[3], REVOKED)
-        self.assertEqual(self.s.release()[0], 0)
+    def test_another_token_is_taken(self, lock):
+        token = lock.acquire().token
+        assert lock.renew(token=token - 1, lease_ms=30000) == LostTaken(ttl_ms=0)
 
-    def test_respects_the_lifetime(self):
-        token = self.s.acquire(lease=1000, lifetime=3000)[2]
-        reply = self.s.renew(("k", token, 60000))
-        self.near(reply[4], 3000)
-        self.near(self.s.pttl(), 3000)
+    def test_the_same_token_of_another_owner_is_taken(self, lock):
+        token = lock.acquire().token
+        assert lock.renew(token=token, lease_ms=60000, owner=OTHER, hold=2) == LostTaken(ttl_ms=0)
+        assert lock.pttl() == UpTo(30000)
 
-    def test_ttl_is_unchanged_after_the_lifetime(self):
-        token = self.s.acquire()[2]
-        self.set_lifetime_end(-10)
-        self.command("PEXPIRE", "k", 5000)
-        self.near(self.s.renew(("k", token, 30000), plain=False)[4], 5000)
-        self.near(self.s.pttl(), 5000)
+    def test_a_revoked_lock_is_not_renewed(self, lock):
+        token = lock.acquire().token
+        assert lock.force() == Ok()
+        assert lock.renew(token=token, lease_ms=60000) == LostRevoked(ttl_ms=UpTo(30000))
+        assert lock.pttl() == UpTo(30000)
+        assert lock.renew(token=token, lease_ms=30000) == LostRevoked()
+        assert lock.release() == Ok()
 
-    def test_persist_is_undone(self):
-        token = self.s.acquire(lease=30000)[2]
+    def test_respects_the_lifetime(self, lock):
+        token = lock.acquire(lease_ms=1000, lifetime_ms=3000).token
+        assert lock.renew(token=token, lease_ms=60000) == Ok(ttl_ms=UpTo(3000))
+        assert lock.pttl() == UpTo(3000)
+
+    def test_ttl_is_unchanged_after_the_lifetime(self, lock, redis):
+        token = lock.acquire().token
+        set_lifetime_end(lock, in_ms=-10)
+        redis("PEXPIRE", "k", 5000)
+        assert lock.renew(token=token, lease_ms=30000, plain=False) == Ok(ttl_ms=UpTo(5000))
+        assert lock.pttl() == UpTo(5000)
+
+    def test_persist_is_undone(self, lock, redis):
+        token = lock.acquire(lease_ms=30000).token
         for lease in (30000, 10000):
-            self.command("PERSIST", "k")
-            started = now_us()
-            self.s.renew(("k", token, lease))
-            self.near_after_conversion(self.s.pttl(), 30000, started)
+            redis("PERSIST", "k")
+            started_us = now_us()
+            lock.renew(token=token, lease_ms=lease)
+            assert lock.pttl() == ttl_after_conversion(30000, started_us)
 
-    def test_delayed_renewal_does_not_renew_a_later_grant_of_its_hold_id(self):
-        token = self.s.acquire()[2]
-        self.command("DEL", "k")
-        self.s.acquire()
-        self.assertEqual(self.s.renew(("k", token, 30000))[2:], [1, TAKEN, 0])
+    def test_delayed_renewal_does_not_renew_a_later_grant_of_its_hold_id(self, lock, redis):
+        token = lock.acquire().token
+        redis("DEL", "k")
+        lock.acquire()
+        assert lock.renew(token=token, lease_ms=30000) == LostTaken(ttl_ms=0)
 
-    def test_same_lease_stops_at_the_lifetime(self):
-        token = self.s.acquire()[2]
-        self.set_lifetime_end(20000)
-        self.command("PEXPIRE", "k", 5000)
-        self.near(self.s.renew(("k", token, 30000), plain=False)[4], 20000)
-        self.near(self.s.renew(("k", token, 30000), not_after=now_us() - 1)[4], 20000)
-        self.near(self.s.pttl(), 20000)
-
-    def test_count_is_shown_in_both_forms(self):
-        token = self.s.acquire()[2]
-        self.s.renew(("k", token, 30000), holds=f"{hold_id(1)}:0:3 ")
-        self.assertEqual(record(self.command, "k")[f"{ME}:{hold_id(1)}"], "3")
-        self.s.acquire(2)
-        self.assertEqual(record(self.command, "k")[ME], "4")
-        self.s.renew(
-            ("k", token, 30000), holds=f"{hold_id(1)}:0:1 {hold_id(2)}:0:5 {hold_id(9)}:0:7 "
+    def test_same_lease_stops_at_the_lifetime(self, lock, redis):
+        token = lock.acquire().token
+        set_lifetime_end(lock, in_ms=20000)
+        redis("PEXPIRE", "k", 5000)
+        assert lock.renew(token=token, lease_ms=30000, plain=False) == Ok(ttl_ms=UpTo(20000))
+        assert lock.renew(token=token, lease_ms=30000, not_after_us=now_us() - 1) == Ok(
+            ttl_ms=UpTo(20000)
         )
-        self.assertEqual((record(self.command, "k")[ME], self.s.inspect()[6][0][2]), ("6", 6))
-        self.assertEqual(self.s.release(2)[::2], [STILL_HELD, 1])
+        assert lock.pttl() == UpTo(20000)
+
+    def test_count_is_shown_in_both_forms(self, lock, redis):
+        token = lock.acquire().token
+        lock.renew(token=token, lease_ms=30000, holds=f"{hold_id(1)}:0:3 ")
+        assert record(redis, "k")[f"{ME}:{hold_id(1)}"] == "3"
+        lock.acquire(hold=2)
+        assert record(redis, "k")[ME] == "4"
+        lock.renew(
+            token=token,
+            lease_ms=30000,
+            holds=f"{hold_id(1)}:0:1 {hold_id(2)}:0:5 {hold_id(9)}:0:7 ",
+        )
+        assert record(redis, "k")[ME] == "6"
+        assert lock.only_holder().count == 6
+        assert lock.release(hold=2) == StillHeld(holds=1)
 
 
-class Extend(Case):
-    def test_a_delayed_shorter_extend_keeps_the_expiry(self):
-        token = self.s.acquire()[2]
-        self.assertEqual(self.s.extend(1, token, 60000), [0, 60000])
-        self.near(self.s.extend(1, token, 1000)[1], 60000)
-        self.near(self.s.pttl(), 60000)
+class TestExtend:
+    """An extend is a renewal with another lease."""
 
-    def test_a_delayed_renewal_keeps_an_extended_lease(self):
-        token = self.s.acquire()[2]
-        self.s.extend(1, token, 60000)
-        self.s.renew(("k", token, 30000))
-        self.near(self.s.pttl(), 60000)
+    def test_a_delayed_shorter_extend_keeps_the_expiry(self, lock):
+        token = lock.acquire().token
+        assert lock.renew(token=token, lease_ms=60000) == Ok(ttl_ms=60000)
+        assert lock.renew(token=token, lease_ms=1000) == Ok(ttl_ms=UpTo(60000))
+        assert lock.pttl() == UpTo(60000)
 
-    def test_longer_lease_of_another_hold_is_kept(self):
-        token = self.s.acquire(1, lease=10000)[2]
-        self.s.acquire(2, lease=60000)
-        code, left = self.s.extend(1, token, 1000)
-        self.assertEqual(code, 0)
-        self.near(left, 60000)
-        self.near(self.s.pttl(), 60000)
+    def test_a_delayed_renewal_keeps_an_extended_lease(self, lock):
+        token = lock.acquire().token
+        lock.renew(token=token, lease_ms=60000)
+        lock.renew(token=token, lease_ms=30000)
+        assert lock.pttl() == UpTo(60000)
 
-    def test_respects_the_lifetime(self):
-        token = self.s.acquire(lifetime=40000)[2]
-        self.near(self.s.extend(1, token, 60000)[1], 40000)
+    def test_longer_lease_of_another_hold_is_kept(self, lock):
+        token = lock.acquire(hold=1, lease_ms=10000).token
+        lock.acquire(hold=2, lease_ms=60000)
+        assert lock.renew(token=token, lease_ms=1000) == Ok(ttl_ms=UpTo(60000))
+        assert lock.pttl() == UpTo(60000)
 
-    def test_only_the_holder_can_extend(self):
-        token = self.s.acquire()[2]
-        self.assertEqual(self.s.extend(1, token + 1, 1000)[0], TAKEN)
-        self.assertEqual(self.s.extend(1, token, 1000, owner=OTHER)[0], TAKEN)
-        self.s.force()
-        self.assertEqual(self.s.extend(1, token, 1000)[0], REVOKED)
+    def test_respects_the_lifetime(self, lock):
+        token = lock.acquire(lifetime_ms=40000).token
+        assert lock.renew(token=token, lease_ms=60000) == Ok(ttl_ms=UpTo(40000))
+
+    def test_only_the_holder_can_extend(self, lock):
+        token = lock.acquire().token
+        assert lock.renew(token=token + 1, lease_ms=1000) == LostTaken()
+        assert lock.renew(token=token, lease_ms=1000, owner=OTHER) == LostTaken()
+        lock.force()
+        assert lock.renew(token=token, lease_ms=1000) == LostRevoked()
 
 
-class Expiry(Case):
-    def test_no_order_of_requests_moves_the_expiry_earlier(self):
-        s = self.s
+class TestExpiry:
+    def test_no_order_of_requests_moves_the_expiry_earlier(self, lock, redis):
         requests = {
-            "short extend": lambda token: s.extend(1, token, 10000),
-            "long extend": lambda token: s.extend(1, token, 120000),
-            "short renew": lambda token: s.renew(("k", token, 20000)),
-            "long renew": lambda token: s.renew(("k", token, 150000)),
-            "short re-entry": lambda _: s.acquire(3, lease=10000),
-            "long re-entry": lambda _: s.acquire(4, lease=90000),
-            "partial release": lambda _: s.release(2),
-            "contender": lambda _: s.acquire(9, owner=OTHER),
-            "heartbeat": lambda _: s.heartbeat(hold_text(hold_id(1), ME, lease_ms=10000)),
-            "revoke": s.force,
-            "persist": lambda _: self.command("PERSIST", "k"),
+            "short extend": lambda token: lock.renew(token=token, lease_ms=10000),
+            "long extend": lambda token: lock.renew(token=token, lease_ms=120000),
+            "short renew": lambda token: lock.renew(token=token, lease_ms=20000),
+            "long renew": lambda token: lock.renew(token=token, lease_ms=150000),
+            "short re-entry": lambda _: lock.acquire(hold=3, lease_ms=10000),
+            "long re-entry": lambda _: lock.acquire(hold=4, lease_ms=90000),
+            "partial release": lambda _: lock.release(hold=2),
+            "contender": lambda _: lock.acquire(hold=9, owner=OTHER),
+            "heartbeat": lambda _: lock.heartbeat(hold_text(hold_id(1), ME, lease_ms=10000)),
+            "revoke": lambda token: lock.force(token=token),
+            "persist": lambda _: redis("PERSIST", "k"),
         }
         leases_ms = {
             "short extend": 10000,
@@ -741,48 +775,53 @@ class Expiry(Case):
             "heartbeat": 10000,
         }
         for order in itertools.product(requests, repeat=3):
-            self.command("DEL", "k")
-            token = s.acquire(1, lease=10000)[2]
+            redis("DEL", "k")
+            token = lock.acquire(hold=1, lease_ms=10000).token
             deadline_ms = now_us() // 1000 + 60000
-            s.acquire(2, lease=60000)
+            lock.acquire(hold=2, lease_ms=60000)
             for name in order:
                 sent_ms = now_us() // 1000
                 requests[name](token)
-                ttl_ms, after_ms = s.pttl(), now_us() // 1000
-                if ttl_ms != -1:
-                    self.assertGreaterEqual(after_ms + ttl_ms + 1, deadline_ms, order)
+                ttl_ms, after_ms = lock.pttl(), now_us() // 1000
+                if ttl_ms != NO_TTL:
+                    assert after_ms + ttl_ms + 1 >= deadline_ms, order
                     # The deadline that a client derives from this request.
                     deadline_ms = max(deadline_ms, sent_ms + min(ttl_ms, leases_ms.get(name, 0)))
 
 
-class Batch(Case):
-    def test_requests_are_served_in_order(self):
+class TestBatch:
+    def test_requests_are_served_in_order(self, lock):
         names = ["k", "k", "free", "k"]
-        keys = [key for name in names for key in Scripts(self.client, name).keys()]
+        keys = [key for name in names for key in Scripts(lock.client, name).keys()]
         holds = [hold_text(hold_id(i), ME if i == 1 else OTHER) for i in range(1, 5)]
-        first, second, free, third = self.s.run(
-            "acquire", keys, (now_us() + 10**7, 0, 0, 0), *holds
+        first, second, free, third = lock.acquire_all(
+            holds, keys=keys, not_after_us=now_us() + 10**7
         )
-        self.assertEqual(free[:3], [0, first, first + 1])  # the names share a counter
-        self.assertEqual([second[0], third[0]], [BUSY, BUSY])
-        self.assertLess(second[3], third[3])  # the tickets
+        assert first == Ok(is_short=True)
+        assert free == Ok(now_us=first.now_us, token=first.token + 1)  # The names share a counter.
+        assert second == Busy()
+        assert third == Busy()
+        assert second.ticket < third.ticket
 
 
-class Stall(Case):
-    def test_conversion_keeps_the_expiry_if_the_server_stalls_before_pttl(self):
-        self.s.acquire()
-        deadline_ms = now_us() // 1000 + self.s.pttl()
+class TestStall:
+    def test_conversion_keeps_the_expiry_if_the_server_stalls_before_pttl(
+        self, lock, redis, monkeypatch
+    ):
+        lock.acquire()
+        deadline_ms = now_us() // 1000 + lock.pttl()
         pttl = "redis.call('PTTL', record.lock)"
         stall = "for _ = 1, 1e7 do end"
         text = TEXTS["force"].replace(pttl, f"(function() {stall} return {pttl} end)()")
-        self.assertNotEqual(text, TEXTS["force"])
-        with unittest.mock.patch.dict(TEXTS, force=text):
-            self.assertEqual(self.s.force()[0], 0)
-        [holder] = holders(self.command, "k")
-        self.assertGreaterEqual(int(holder["value"].split()[3]) + 1, deadline_ms)
+        assert text != TEXTS["force"]
+        monkeypatch.setitem(TEXTS, "force", text)
+        assert lock.force() == Ok()
+        [holder] = holders(redis, "k")
+        _token, _granted_ms, _lifetime_ms, expires_ms, *_ = holder["value"].split()
+        assert int(expires_ms) + 1 >= deadline_ms
 
 
-class Cluster(unittest.TestCase):
+class TestCluster:
     def test_a_published_grant_is_never_retracted(self):
         """PUBLISH reaches a subscriber on another node without counting it."""
         remote = RedisServer(cluster=True)
@@ -798,146 +837,165 @@ class Cluster(unittest.TestCase):
             while b"0-16383" not in subscriber.command(
                 "CLUSTER", "NODES"
             ) or b"handshake" in client.command("CLUSTER", "NODES"):
-                self.assertLess(time.monotonic(), deadline, "the nodes did not meet")
+                assert time.monotonic() < deadline, "the nodes did not meet"
                 time.sleep(0.02)
             subscriber.command("SUBSCRIBE", "pawl:i:remote")
-            s = Scripts(client, "{0}k")
-            s.acquire(1)
-            self.assertEqual(s.join(2, "pawl:i:remote")[0], QUEUED)
-            s.release(1)
-            self.assertEqual(s.acquire(3)[0], 0)
+            lock = Scripts(client, "{0}k")
+            lock.acquire(hold=1)
+            assert lock.join(hold=2, subscriber="pawl:i:remote") == Queued()
+            lock.release(hold=1)
+            assert lock.acquire(hold=3) == Ok()
             # The cluster bus keeps order, so a grant to waiter 2 would arrive before this marker.
-            self.assertEqual(client.command("PUBLISH", "pawl:i:remote", "marker"), 0)
-            self.assertEqual(subscriber.read()[2], b"marker")
+            assert client.command("PUBLISH", "pawl:i:remote", "marker") == 0
+            assert next_message(subscriber) == b"marker"
 
 
-class Inspect(Case):
-    def test_each_layout(self):
-        self.assertEqual(self.s.inspect()[0], NOT_LOCKED)
-        self.s.acquire(1)
-        self.s.acquire(2)
-        code, _, layout, mode, limit, n_holders, [holder], *_ = self.s.inspect()
-        self.assertEqual((code, layout, mode, limit, n_holders), (0, b"pawl", b"0", 1, 1))
-        owner, _, count, ttl_ms, *_ = holder
-        self.assertEqual((owner, count), (ME.encode(), 2))
-        self.near(ttl_ms, 30000)
-        self.command("SET", "k", "v" * 200)
-        self.assertEqual(self.s.inspect()[2:7], [b"string", b"0", 1, 1, [[b"v" * 128, b"", 1, -1]]])
-        self.command("DEL", "k")
-        self.put_other_type("list")
-        self.assertEqual(self.s.inspect()[0], WRONGTYPE)
+class TestInspect:
+    def test_each_layout(self, lock, redis):
+        assert lock.inspect() == NotLocked()
+        lock.acquire(hold=1)
+        lock.acquire(hold=2)
+        reply = lock.inspect()
+        assert reply == Ok(layout=b"pawl", mode=b"%d" % EXCLUSIVE, limit=1, n_holders=1)
+        [holder] = reply.holders
+        assert holder.owner == ME.encode()
+        assert holder.count == 2
+        assert holder.ttl_ms == UpTo(30000)
+        redis("SET", "k", "v" * 200)
+        assert lock.inspect() == Ok(
+            layout=b"string",
+            mode=b"%d" % EXCLUSIVE,
+            limit=1,
+            n_holders=1,
+            holders=[Holder(owner=b"v" * 128, info=b"", count=1, ttl_ms=NO_TTL)],
+        )
+        redis("DEL", "k")
+        put_other_type(redis, "list")
+        assert lock.inspect() == WrongType()
 
-    def test_hold_ids_are_not_returned(self):
-        self.s.acquire(0x1234ABCD)
-        self.assertNotIn("1234abcd", repr(self.s.inspect()))
+    def test_hold_ids_are_not_returned(self, lock):
+        lock.acquire(hold=0x1234ABCD)
+        assert "1234abcd" not in repr(lock.inspect())
 
-    def test_lease_of_a_released_hold_is_ignored(self):
-        self.s.acquire(1, lease=2000)
-        self.s.acquire(2, lease=30000)
-        self.s.release(2)
-        self.s.renew(("k", self.s.grant()[0], 2000))
-        await_true(lambda: self.s.grant()[2] < 30000, "a lease that follows the TTL")
+    def test_lease_of_a_released_hold_is_ignored(self, lock):
+        lock.acquire(hold=1, lease_ms=2000)
+        lock.acquire(hold=2, lease_ms=30000)
+        lock.release(hold=2)
+        lock.renew(token=lock.only_holder().token, lease_ms=2000)
+        await_true(lambda: lock.only_holder().lease_ms < 30000, "a lease that follows the TTL")
 
-    def test_redisson_read_lock_is_shared(self):
-        self.command("HSET", "k", "mode", "read", "u1:1", 1, "u2:7", 2)
-        self.assertEqual(
-            self.s.inspect()[2:7],
-            [b"hash", b"1", 0, 2, [[b"u1:1", b"", 1, -1], [b"u2:7", b"", 2, -1]]],
+    def test_redisson_read_lock_is_shared(self, lock, redis):
+        redis("HSET", "k", "mode", "read", "u1:1", 1, "u2:7", 2)
+        assert lock.inspect() == Ok(
+            layout=b"hash",
+            mode=b"%d" % SHARED,
+            limit=0,
+            n_holders=2,
+            holders=[
+                Holder(owner=b"u1:1", info=b"", count=1, ttl_ms=NO_TTL),
+                Holder(owner=b"u2:7", info=b"", count=2, ttl_ms=NO_TTL),
+            ],
         )
 
-    def test_owner_is_found_among_many_holds(self):
-        for number in range(600):
-            self.s.acquire(number)
-        [[owner, _, count, *_]] = self.s.inspect()[6]
-        self.assertEqual((owner, count), (ME.encode(), 600))
+    def test_owner_is_found_among_many_holds(self, lock):
+        for hold in range(600):
+            lock.acquire(hold=hold)
+        holder = lock.only_holder()
+        assert holder.owner == ME.encode()
+        assert holder.count == 600
 
-    def test_large_foreign_hash_is_sampled(self):
+    def test_large_foreign_hash_is_sampled(self, lock, redis):
         for i in range(0, 5000, 500):
-            self.command("HSET", "k", *[x for j in range(i, i + 500) for x in (f"f{j}", 1)])
-        self.command("HSET", "k", "mode", "read")
-        n_holders, holders = self.s.inspect()[5:7]
-        self.assertEqual(n_holders, 5000)
-        self.assertLessEqual(len(holders), 100)
+            redis("HSET", "k", *[x for j in range(i, i + 500) for x in (f"f{j}", 1)])
+        redis("HSET", "k", "mode", "read")
+        reply = lock.inspect()
+        assert reply == Ok(n_holders=5000)
+        assert len(reply.holders) <= 100
 
 
-class Force(Case):
-    def test_revoke_then_delete(self):
-        token = self.s.acquire()[2]
-        self.assertEqual(self.s.force(token + 1)[0], NOT_OWNER)
-        self.assertEqual(self.s.force(token)[0], 0)
-        self.assertTrue(is_revoked(self.command, "k"))
-        self.assertEqual(self.s.force(token, 1)[0], 0)
-        self.assertEqual(self.s.force(token, 1)[0], NOT_LOCKED)
+class TestForce:
+    def test_revoke_then_delete(self, lock, redis):
+        token = lock.acquire().token
+        assert lock.force(token=token + 1) == NotHeld()
+        assert lock.force(token=token) == Ok()
+        assert is_revoked(redis, "k")
+        assert lock.force(token=token, immediate=True) == Ok()
+        assert lock.force(token=token, immediate=True) == NotLocked()
 
-    def test_a_revoked_lock_ends_even_if_persisted(self):
-        self.s.acquire()
-        self.command("PERSIST", "k")
-        started = now_us()
-        self.s.force()
-        self.near_after_conversion(self.s.pttl(), 30000, started)
+    def test_a_revoked_lock_ends_even_if_persisted(self, lock, redis):
+        lock.acquire()
+        redis("PERSIST", "k")
+        started_us = now_us()
+        lock.force()
+        assert lock.pttl() == ttl_after_conversion(30000, started_us)
 
-    def test_foreign_lock_requires_both_flags(self):
+    def test_foreign_lock_requires_both_flags(self, lock, redis):
         for put in (("SET", "k", "v"), ("HSET", "k", "somebody", 1)):
-            self.command("DEL", "k")
-            self.command(*put)
-            self.assertEqual(self.s.force()[0], EINVAL)
-            self.assertEqual(self.s.force(5, 1)[0], NOT_OWNER)
-            self.assertEqual(self.s.force(0, 1)[0], EINVAL)
-            self.assertEqual(self.s.force(0, 0, foreign=1)[0], EINVAL)
-            self.assertEqual(self.s.force(0, 1, foreign=1)[0], 0)
-        self.put_other_type("list")
-        self.assertEqual(self.s.force(0, 1)[0], WRONGTYPE)
-        self.assertEqual(self.command("EXISTS", "k"), 1)
+            redis("DEL", "k")
+            redis(*put)
+            assert lock.force() == Invalid()
+            assert lock.force(token=5, immediate=True) == NotHeld()
+            assert lock.force(immediate=True) == Invalid()
+            assert lock.force(allow_foreign=True) == Invalid()
+            assert lock.force(immediate=True, allow_foreign=True) == Ok()
+        put_other_type(redis, "list")
+        assert lock.force(immediate=True) == WrongType()
+        assert redis("EXISTS", "k") == 1
 
 
-class Permissions(Case):
-    def as_user(self, name):
-        client = SERVER.client()
-        self.addCleanup(client.close)
-        client.command("AUTH", name, "x")
-        return Scripts(client)
+class TestPermissions:
+    @pytest.fixture
+    def as_user(self, server):
+        with contextlib.ExitStack() as stack:
 
-    def test_denied_pexpire_leaves_no_lock(self):
-        code, _, text = self.as_user("noexpire").acquire()
-        self.assertEqual(code, ESERVER)
+            def connect(name):
+                client = stack.enter_context(server.client())
+                client.command("AUTH", name, "x")
+                return Scripts(client)
+
+            yield connect
+
+    def test_denied_pexpire_leaves_no_lock(self, redis, as_user):
+        reply = as_user("noexpire").acquire()
+        assert reply == ServerError()
         # 7.0 says the former, 8.0 and Valkey 8 the latter.
-        self.assertRegex(text, b"can.t run this|no permissions to run the .pexpire. command")
-        self.assertEqual(self.command("EXISTS", "k"), 0)
+        assert re.search(
+            b"can.t run this|no permissions to run the .pexpire. command", reply.message
+        )
+        assert redis("EXISTS", "k") == 0
 
-    def test_a_refused_counter_writes_nothing(self):
-        self.assertEqual(self.as_user("noset").acquire()[0], ESERVER)
-        self.assertEqual(self.command("DBSIZE"), 0)
+    def test_a_refused_counter_writes_nothing(self, redis, as_user):
+        assert as_user("noset").acquire() == ServerError()
+        assert redis("DBSIZE") == 0
 
-    def test_probe_names_the_denied_command(self):
-        self.assertEqual(self.s.run("probe", ["pawl:q:probe"])[0], 0)
-        code, _, _, command = self.as_user("noexpire").run("probe", ["pawl:q:probe"])
-        self.assertEqual(code, ESERVER)
-        self.assertEqual(command, b"PEXPIRE")
-        self.assertEqual(self.command("DBSIZE"), 0)
+    def test_probe_names_the_denied_command(self, lock, redis, as_user):
+        assert lock.probe() == Ok()
+        assert as_user("noexpire").probe() == ServerError(command=b"PEXPIRE")
+        assert redis("DBSIZE") == 0
 
-    def test_handoff_works_without_publish_permission(self):
-        self.s.acquire(1)
-        self.s.join(2, "pawl:i:other")
-        self.s.join(3, "~awl:i:polling")
-        with SERVER.client() as listener:
+    def test_handoff_works_without_publish_permission(self, lock, server, as_user):
+        lock.acquire(hold=1)
+        lock.join(hold=2, subscriber="pawl:i:other")
+        lock.join(hold=3, subscriber="~awl:i:polling")
+        with server.client() as listener:
             listener.command("SUBSCRIBE", "pawl:i:other")
-            self.as_user("nopublish").release(1)
-        self.assertEqual(self.s.holds(), [2])
-        self.near(self.s.pttl(), 1500)
+            as_user("nopublish").release(hold=1)
+        assert lock.holds() == [2]
+        assert lock.pttl() == UpTo(1500)
 
-    def test_without_pubsub_permission_the_first_waiter_keeps_its_grant(self):
-        self.s.acquire(1)
-        self.s.join(2, "pawl:i:unknown")
-        self.as_user("nopubsub").release(1)
-        self.assertEqual(self.s.holds(), [2])
+    def test_without_pubsub_permission_the_first_waiter_keeps_its_grant(self, lock, as_user):
+        lock.acquire(hold=1)
+        lock.join(hold=2, subscriber="pawl:i:unknown")
+        as_user("nopubsub").release(hold=1)
+        assert lock.holds() == [2]
 
-    def test_denied_pexpire_fails_the_renewal_batch(self):
-        token = self.s.acquire()[2]
-        self.command("PEXPIRE", "k", 5000)
-        self.assertEqual(self.as_user("noexpire").renew(("k", token, 30000))[0], ESERVER)
+    def test_denied_pexpire_fails_the_renewal_batch(self, lock, redis, as_user):
+        token = lock.acquire().token
+        redis("PEXPIRE", "k", 5000)
+        assert as_user("noexpire").renew(token=token, lease_ms=30000) == ServerError()
 
 
-class OtherClients(Case):
+class TestOtherClients:
     """Other recipes on the same key."""
 
     ACQUIRE = (
@@ -954,119 +1012,101 @@ class OtherClients(Case):
         "redis.call('del',KEYS[1]) return 1"
     )
 
-    def theirs(self, text):
-        return self.command("EVAL", text, 1, "k", "app:1", 20000)
+    def theirs(self, redis, text):
+        return redis("EVAL", text, 1, "k", "app:1", 20000)
 
-    def test_the_hash_recipe_and_ours_exclude_each_other(self):
-        self.s.acquire()
-        self.near(self.theirs(self.ACQUIRE), 30000)
-        self.assertIsNone(self.theirs(self.RELEASE))
-        self.s.release()
-        self.assertIsNone(self.theirs(self.ACQUIRE))
-        self.assertIsNone(self.theirs(self.ACQUIRE))
-        code, _, left, *_ = self.s.acquire(2)
-        self.assertEqual(code, BUSY)
-        self.near(left, 20000)
-        self.assertEqual(self.theirs(self.RELEASE), 0)
-        self.assertEqual(self.s.acquire(2)[0], BUSY)
-        self.assertEqual(self.theirs(self.RELEASE), 1)
-        self.assertEqual(self.s.acquire(2)[0], 0)
+    def test_the_hash_recipe_and_ours_exclude_each_other(self, lock, redis):
+        lock.acquire()
+        assert self.theirs(redis, self.ACQUIRE) == UpTo(30000)
+        assert self.theirs(redis, self.RELEASE) is None
+        lock.release()
+        assert self.theirs(redis, self.ACQUIRE) is None
+        assert self.theirs(redis, self.ACQUIRE) is None
+        assert lock.acquire(hold=2) == Busy(ttl_ms=UpTo(20000))
+        assert self.theirs(redis, self.RELEASE) == 0
+        assert lock.acquire(hold=2) == Busy()
+        assert self.theirs(redis, self.RELEASE) == 1
+        assert lock.acquire(hold=2) == Ok()
 
-    def test_set_nx_px_and_ours_exclude_each_other(self):
-        self.s.acquire()
-        self.assertIsNone(self.command("SET", "k", "v", "NX", "PX", 20000))
-        self.s.release()
-        self.assertEqual(self.command("SET", "k", "v", "NX", "PX", 20000), b"OK")
-        self.assertEqual(self.s.acquire(2)[0], BUSY)
-        self.command("DEL", "k")
-        self.assertEqual(self.s.acquire(2)[0], 0)
+    def test_set_nx_px_and_ours_exclude_each_other(self, lock, redis):
+        lock.acquire()
+        assert redis("SET", "k", "v", "NX", "PX", 20000) is None
+        lock.release()
+        assert redis("SET", "k", "v", "NX", "PX", 20000) == b"OK"
+        assert lock.acquire(hold=2) == Busy()
+        redis("DEL", "k")
+        assert lock.acquire(hold=2) == Ok()
 
 
-class EveryScript(Case):
+class TestEveryScript:
     def test_keys_stay_in_one_slot(self):
         """A cluster node rejects cross-slot access, whatever braces the name has."""
         tags = slots.make_tags()
         with RedisServer(cluster=True) as server, server.client() as client:
             for name in ("a}b", "{}x", "x{y}z", "}", "a{b}c}", "{a}b", "a{b", "{{a}}", "{}", "}a{"):
-                s = Scripts(client, name, tags[client.command("CLUSTER", "KEYSLOT", name)])
-                token = s.acquire(1)[2]
-                self.assertEqual(s.acquire(2)[3], 2)
-                self.assertEqual(s.renew((name, token, 30000))[0], 0)
-                self.assertEqual(s.release(1, tombstone=now_us() + 10**6)[0], STILL_HELD)
-                self.assertEqual(s.force()[0], 0)
-                self.assertEqual(s.release(2)[0], 0)
-                self.assertEqual(s.inspect()[0], NOT_LOCKED)
+                lock = Scripts(client, name, tags[client.command("CLUSTER", "KEYSLOT", name)])
+                token = lock.acquire(hold=1).token
+                assert lock.acquire(hold=2) == Ok(holds=2)
+                assert lock.renew(token=token, lease_ms=30000) == Ok()
+                assert lock.release(hold=1, tombstone_until_us=now_us() + 10**6) == StillHeld()
+                assert lock.force() == Ok()
+                assert lock.release(hold=2) == Ok()
+                assert lock.inspect() == NotLocked()
 
-    def test_only_counters_remain_after_release(self):
-        for number in range(20):
-            self.s.acquire(number)
-            self.s.acquire(number + 100)
-            self.s.release(number + 100)
-            self.s.release(number)
-        self.assertEqual(self.command("KEYS", "*"), [b"pawl:f:{0}"])
+    def test_only_counters_remain_after_release(self, lock, redis):
+        for hold in range(20):
+            lock.acquire(hold=hold)
+            lock.acquire(hold=hold + 100)
+            lock.release(hold=hold + 100)
+            lock.release(hold=hold)
+        assert redis("KEYS", "*") == [b"pawl:f:{0}"]
 
-    def add_waiter(self, number, client, age_s):
-        self.command(
-            "ZADD", self.s.queue, now_us() - age_s * 10**6, queue_entry(number, f"pawl:i:{client}")
-        )
-
-    def test_dead_waiters_are_swept_while_the_lock_is_held(self):
-        self.s.acquire(1)
-        self.add_waiter(2, "alive", 100)
-        self.add_waiter(3, "silent", 60)
-        self.add_waiter(4, "unknown", 11)
-        self.add_waiter(5, "recent", 5)
-        self.command(
+    def test_dead_waiters_are_swept_while_the_lock_is_held(self, lock, redis):
+        lock.acquire(hold=1)
+        add_waiter(lock, hold=2, client="alive", age_s=100)
+        add_waiter(lock, hold=3, client="silent", age_s=60)
+        add_waiter(lock, hold=4, client="unknown", age_s=11)
+        add_waiter(lock, hold=5, client="recent", age_s=5)
+        redis(
             "ZADD",
-            self.s.heartbeats,
+            lock.heartbeats,
             now_us() - 400000,
             "pawl:i:alive",
             now_us() - 11 * 10**6,
             "pawl:i:silent",
         )
-        self.command("PEXPIRE", self.s.queue, 4000)
-        self.s.heartbeat()
-        self.assertEqual(
-            [entry.decode() for entry in self.command("ZRANGE", self.s.queue, 0, -1)],
-            [queue_entry(2, "pawl:i:alive"), queue_entry(5, "pawl:i:recent")],
-        )
-        self.assertEqual(self.command("ZCARD", self.s.heartbeats), 2)
-        self.check_invariants()
+        redis("PEXPIRE", lock.queue, 4000)
+        lock.heartbeat()
+        assert [entry.decode() for entry in redis("ZRANGE", lock.queue, 0, -1)] == [
+            queue_entry(hold=2, subscriber="pawl:i:alive"),
+            queue_entry(hold=5, subscriber="pawl:i:recent"),
+        ]
+        assert redis("ZCARD", lock.heartbeats) == 2
+        check_invariants(redis)
 
-    def test_sweep_runs_at_most_every_5_s(self):
+    def test_sweep_runs_at_most_every_5_s(self, lock, redis):
         """A sweep on every heartbeat would saturate the server when the queue is long."""
-        self.s.acquire(1)
+        lock.acquire(hold=1)
         for ttl_ms, left in ((9000, 1), (5000, 0), (60000, 0)):  # The last: a backward clock step.
-            self.add_waiter(2, "dead", 11)
-            self.command("PEXPIRE", self.s.queue, ttl_ms)
-            self.s.heartbeat()
-            self.assertEqual(self.command("ZCARD", self.s.queue), left, ttl_ms)
+            add_waiter(lock, hold=2, client="dead", age_s=11)
+            redis("PEXPIRE", lock.queue, ttl_ms)
+            lock.heartbeat()
+            assert redis("ZCARD", lock.queue) == left, ttl_ms
 
     def test_list_of_tested_scripts_is_complete(self):
         # tests/backends covers barrier, switchover and refresh, which need several servers.
-        self.assertEqual(
-            set(TEXTS),
-            {
-                "acquire",
-                "heartbeat",
-                "force",
-                "inspect",
-                "init",
-                "probe",
-                "reclaim",
-                "release",
-                "renew",
-                "barrier",
-                "switchover",
-                "refresh",
-                "vote",
-            },
-        )
-
-
-def setUpModule():
-    SERVER.start()
-
-
-def tearDownModule():
-    SERVER.stop()
+        assert set(TEXTS) == {
+            "acquire",
+            "heartbeat",
+            "force",
+            "inspect",
+            "init",
+            "probe",
+            "reclaim",
+            "release",
+            "renew",
+            "barrier",
+            "switchover",
+            "refresh",
+            "vote",
+        }

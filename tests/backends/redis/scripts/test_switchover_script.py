@@ -4,22 +4,21 @@ import re
 
 import pytest
 
-import embed
-from scripts import DAY_US, MARKER, TEXTS, Scripts, codes, now_us
+from script_replies import CONSTANTS, NotReady, Ok
+from scripts import DAY_US, MARKER, TEXTS, Scripts, now_us
 
-(NOT_READY,) = codes("ENOTREADY")
-PROVEN = int(embed.c_constants()["SWITCHOVER_PROVEN"])
-IMPOSSIBLE = int(embed.c_constants()["SWITCHOVER_IMPOSSIBLE"])
+SWITCHOVER_PROVEN = int(CONSTANTS["SWITCHOVER_PROVEN"])
+SWITCHOVER_IMPOSSIBLE = int(CONSTANTS["SWITCHOVER_IMPOSSIBLE"])
 
 
-@pytest.fixture(name="s")
-def scripts_fixture(redis):
+@pytest.fixture
+def lock(redis):
     with redis.client() as client:
-        scripts = Scripts(client)
-        scripts.period = 3600000
-        assert scripts.acquire()[0] == NOT_READY
+        lock = Scripts(client)
+        lock.period_ms = 3600000
+        assert lock.acquire() == NotReady()
         redis("HSET", MARKER, "witness", "oldprocess oldhistory")
-        yield scripts
+        yield lock
 
 
 def proof_for(redis):
@@ -35,21 +34,21 @@ def switch_over(redis, info):
     return redis("EVAL", TEXTS["switchover"], 1, MARKER, "", info)
 
 
-def test_only_the_proof_ends_the_recovery(redis, s):
+def test_only_the_proof_ends_the_recovery(redis, lock):
     assert switch_over(redis, "") == b"oldprocess"
-    assert s.acquire()[0] == NOT_READY
-    assert switch_over(redis, proof_for(redis)) == PROVEN
-    assert s.acquire()[0] == 0
-    assert switch_over(redis, "") == PROVEN
+    assert lock.acquire() == NotReady()
+    assert switch_over(redis, proof_for(redis)) == SWITCHOVER_PROVEN
+    assert lock.acquire() == Ok()
+    assert switch_over(redis, "") == SWITCHOVER_PROVEN
 
 
-def test_proof_for_an_earlier_failover_does_not_end_a_later_recovery(redis, s):
+def test_proof_for_an_earlier_failover_does_not_end_a_later_recovery(redis, lock):
     proof = proof_for(redis)
     redis("REPLICAOF", "127.0.0.1", 1)
-    assert switch_over(redis, proof) == IMPOSSIBLE
+    assert switch_over(redis, proof) == SWITCHOVER_IMPOSSIBLE
     redis("REPLICAOF", "NO", "ONE")
-    assert switch_over(redis, proof) == IMPOSSIBLE
-    assert s.acquire()[0] == NOT_READY
+    assert switch_over(redis, proof) == SWITCHOVER_IMPOSSIBLE
+    assert lock.acquire() == NotReady()
 
 
 @pytest.mark.parametrize(
@@ -60,15 +59,15 @@ def test_proof_for_an_earlier_failover_does_not_end_a_later_recovery(redis, s):
         pytest.param("start", 1, id="the period has passed"),
     ],
 )
-def test_proof_that_comes_too_late_changes_nothing(redis, s, field, value):
+def test_proof_that_comes_too_late_changes_nothing(redis, lock, field, value):
     redis("HSET", MARKER, field, value)
     marker = redis("HGETALL", MARKER)
-    assert switch_over(redis, proof_for(redis)) == IMPOSSIBLE
+    assert switch_over(redis, proof_for(redis)) == SWITCHOVER_IMPOSSIBLE
     assert redis("HGETALL", MARKER) == marker
 
 
-def test_witness_that_hides_its_clock_proves_nothing(redis, s):
+def test_witness_that_hides_its_clock_proves_nothing(redis, lock):
     assert (
         switch_over(redis, proof_for(redis).replace("server_time_usec", "other")) == b"oldprocess"
     )
-    assert s.acquire()[0] == NOT_READY
+    assert lock.acquire() == NotReady()
