@@ -29,6 +29,8 @@
 #define LEFTOVER_DRAIN_NS (1000 * NS_PER_MS)
 #define RECORD_RETRY_NS (200 * NS_PER_MS)
 #define RECORD_POLL_NS (1000 * NS_PER_MS)
+/* How long after its lock the start record of a host with slow replies can end. */
+#define RECORD_LAG_MAX_MS 10000
 
 enum supervisor_state {
     SUPERVISOR_ACQUIRING,
@@ -68,6 +70,7 @@ struct supervisor {
 
     struct start_record record; /* used only with --min-hold */
     int64_t record_due_ns;      /* when continue_recording() takes its next step */
+    bool has_lost_turn;         /* it has gone to the end of the wait queue because of a record */
     bool record_delay_reported;
 
     pid_t job;       /* 0 before the job starts and after it is reaped */
@@ -495,6 +498,14 @@ static void delay_start(struct supervisor *s, int result)
     s->record_delay_reported = true;
 }
 
+/* A lease that is never renewed must not be used up before the job starts. If this fails, the job
+ * is stopped before the shorter lease ends. */
+static void restart_fixed_lease(const struct supervisor *s)
+{
+    if (s->run->no_renew && s->lock != NULL && s->code < 0)
+        (void)pawl_lock_extend(s->lock, pawl_lock_lease_ms(s->lock));
+}
+
 static void try_to_record(struct supervisor *s)
 {
     int rc = start_record_write(&s->record);
@@ -505,10 +516,19 @@ static void try_to_record(struct supervisor *s)
         s->state = may_revoke(s) ? SUPERVISOR_DELAYED : SUPERVISOR_RECORDING;
         delay_start(s, rc);
     }
-    /* A lease that is never renewed must not be used up before the job starts. If this fails, the
-     * job is stopped before the shorter lease ends. */
-    if (s->run->no_renew && s->code < 0)
-        (void)pawl_lock_extend(s->lock, pawl_lock_lease_ms(s->lock));
+    restart_fixed_lease(s);
+}
+
+/* Returns whether the job may start under the grant with which it has waited for a record. Each
+ * record of a slow host ends some seconds after its lock. A run that always went to the end of the
+ * queue for that would starve, so the second time it accepts a short wait. */
+static bool may_keep_grant(const struct supervisor *s)
+{
+    int64_t limit_ms = pawl_lock_max_hold_ms(s->lock);
+    int64_t used_ms = limit_ms - pawl_lock_max_hold_remaining_ms(s->lock);
+
+    return limit_ms == PAWL_UNLIMITED ||
+           (s->has_lost_turn && used_ms <= RECORD_LAG_MAX_MS && used_ms <= limit_ms / 10);
 }
 
 /* Acquires the lock again as soon as the record can be written. The maximum hold time counts from
@@ -518,14 +538,22 @@ static void wait_for_record(struct supervisor *s)
 {
     int rc = start_record_check(&s->record);
 
-    if (rc == PAWL_OK && s->lock != NULL)
+    if (rc == PAWL_OK && s->lock != NULL) {
+        if (may_keep_grant(s)) {
+            s->state = SUPERVISOR_RECORDING;
+            return;
+        }
         rc = revoke_unused_lock(s);
-    else if (rc == PAWL_OK && !lock_request_may_retry(&s->request, PAWL_EBUSY))
+        s->has_lost_turn |= rc == PAWL_OK;
+    } else if (rc == PAWL_OK && !lock_request_may_retry(&s->request, PAWL_EBUSY)) {
         rc = PAWL_EBUSY;
-    if (rc == PAWL_OK)
+    }
+    if (rc == PAWL_OK) {
         start_waiting(s);
-    else
+    } else {
         delay_start(s, rc);
+        restart_fixed_lease(s);
+    }
 }
 
 /* Gives up the record and the lock of a job that cannot start now, and then waits for the lock
@@ -579,6 +607,16 @@ static void start_recording(struct supervisor *s, struct pawl_lock *lock)
                            pawl_lock_hold_count(lock) > 1;
 }
 
+/* Returns whether a busy lock is not enough to end this run. Other hosts may have skipped the job
+ * because this run had the lock, or because of a record that it has left. If this run skipped too,
+ * nobody would start the job. Only another run's record shows that somebody has. */
+static bool needs_proof_of_start(const struct supervisor *s)
+{
+    bool has_had_lock = s->record.client != NULL;
+
+    return s->record.token != 0 || (has_had_lock && s->run->on_busy != NULL);
+}
+
 static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
     struct supervisor *s = arg;
@@ -606,9 +644,7 @@ static void on_acquired(void *arg, int result, struct pawl_lock *lock)
     } else if (result == PAWL_OK) {
         s->lock = lock;
         start_job(s);
-    } else if (result == PAWL_EBUSY && s->record.token != 0) {
-        /* This run may have left a record, and the lock's holder may be skipping the job because of
-         * it. If this run skipped too, nobody would start the job. So it needs another's record. */
+    } else if (result == PAWL_EBUSY && needs_proof_of_start(s)) {
         s->state = SUPERVISOR_DELAYED;
         s->record_due_ns = boot_ns() + RECORD_RETRY_NS;
     } else {

@@ -124,10 +124,12 @@ the record exists, the lock counts as busy for every run with --min-hold. If the
 written, COMMAND does not start, and pawl fails even with --on-busy skip. A nested run uses the
 record of its enclosing run, if there is one. To repeat a job, first run pawl break NAME.
 
-After a crash, a run can get the lock while another run's record still exists. If it has to wait
-more than a second for that record, it acquires the lock again afterwards, so that the wait does not
-count toward --max-hold. It then goes to the end of the wait queue. A nested run and a run
-with --owner cannot give up the lock, so their whole wait counts toward --max-hold.
+After a crash, or after a run whose replies were slow, a run can get the lock while the other run's
+record still exists. If it has to wait more than a second for that record, it acquires the lock again
+afterwards, so that the wait does not count toward --max-hold. It then goes to the end of the wait
+queue. To avoid starvation, a run that has lost one turn in this way accepts a further wait of up to
+10 seconds, or a tenth of --max-hold if that is less. A nested run and a run with --owner cannot
+give up the lock, so their whole wait counts toward --max-hold.
 
 A service needs --max-hold none, KillMode=mixed and SuccessExitStatus=143. With Type=notify, add
 NotifyAccess=all and TimeoutStartSec=infinity. A standby that uses WatchdogSec needs Type=notify.

@@ -7,10 +7,10 @@ import subprocess
 import threading
 
 import pytest
-from clitest import BUSY, DENIED, PAWL, REFUSED, USAGE, held, pawl, started
+from clitest import BUSY, DENIED, PAWL, REFUSED, USAGE, held, pawl, queued, started
 
 from cases import HANG_TIMEOUT_S, await_true
-from pawl_cli import try_lock
+from pawl_cli import Job, try_lock
 from proxy import Proxy
 
 RECORD = "k:pawl-started"
@@ -20,6 +20,10 @@ JOB = ["k", "--", "echo", "ran"]
 
 def starts(store, *options):
     return pawl(store, *CRON, *options, *JOB, code=0).out == "ran\n"
+
+
+def token_of_holder(redis):
+    return json.loads(pawl(redis, "show", "--json", "k", code=0).out)["token"]
 
 
 def test_crash_does_not_repeat_the_job_until_one_command_allows_it(store):
@@ -87,7 +91,7 @@ def test_job_gets_a_new_grant_after_waiting_for_a_record(redis, options):
     job = ["k", "--", "printenv", "PAWL_FENCE"]
     with started(redis, "run", "--min-hold", "1h", "--wait", "1h", *options, *job) as run:
         assert b"waiting to record the start" in run.stderr.readline()
-        first_token = json.loads(pawl(redis, "show", "--json", "k").out)["token"]
+        first_token = token_of_holder(redis)
         redis("DEL", RECORD)
         assert int(run.stdout.read()) > first_token
         assert run.stderr.read() == b""
@@ -102,6 +106,37 @@ def test_wait_for_a_record_can_outlast_the_maximum_hold(redis):
         assert b"waiting to record the start" in run.stderr.readline()
         redis("EXPIRE", RECORD, 9)
         assert run.stdout.read() == b"ran\n" and run.wait() == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("max_hold, lost_turns", [("1h", 1), ("none", 0)])
+def test_records_that_end_late_do_not_starve_a_run(redis, max_hold, lost_turns):
+    options = ["--min-hold", "1h", "--wait", "1h", "--max-hold", max_hold]
+    pawl(redis, "run", "--min-hold", "1h", RECORD, "--", "true", code=0)
+    with started(redis, "run", *options, "k", "--", "printenv", "PAWL_FENCE") as run:
+        assert b"waiting to record the start" in run.stderr.readline()
+        for _ in range(lost_turns):
+            with Job(redis) as other:
+                await_true(lambda: queued(redis), "the other run's wait")
+                redis("DEL", RECORD)
+                other.token()
+                pawl(redis, "acquire", "--lease", "1h", RECORD, code=0)
+                await_true(lambda: queued(redis), "the run's second wait")
+                other.finish()
+        token = token_of_holder(redis)
+        redis("EXPIRE", RECORD, 3)
+        assert int(run.stdout.read()) == token
+
+
+@pytest.mark.slow
+def test_run_that_has_given_up_its_lock_does_not_skip_for_the_next_holder(redis):
+    pawl(redis, "acquire", "--lease", "1h", RECORD, code=0)
+    with started(redis, *CRON, *JOB) as run:
+        assert b"waiting to record the start" in run.stderr.readline()
+        with started(redis, "run", "k", "--", "sleep", "3"):
+            await_true(lambda: queued(redis), "the other run's wait")
+            redis("DEL", RECORD)
+            assert run.stdout.read() == b"ran\n"
 
 
 def test_signal_before_the_start_leaves_no_minimum_hold(redis):
