@@ -61,6 +61,7 @@ LAYOUTS = {
     "named-writer": Layout(ROOT, "750", f"u:{APP}:rwx"),
     "named-writer-setgid": Layout(ROOT, "2750", f"u:{APP}:rwx"),
     "named-writer-default-acl": Layout(ROOT, "755", f"u:{APP}:rwx,d:u:{APP}:rwx"),
+    "named-owners": Layout(APP, "750", f"u:{APP}:rwx,g:{JOBS}:rwx"),
     "named-reader": Layout(ROOT, "2770", f"g:{AUDITORS}:rx,d:g:{AUDITORS}:rx"),
     "member-only-reads": Layout(ROOT, "2770", f"u:{OTHER_MEMBER}:rx"),
     "masked-writer": Layout(APP, "750", f"u:{AUDITOR}:rwx,m::rx"),
@@ -159,3 +160,5 @@ def test_only_the_folders_writers_can_use_its_files(machine, layout, has_filter)
                 assert tried.returncode == BUSY, (creator, tried)
             else:
                 assert tried.returncode == BUSY or is_refused, (creator, tried)
+        if layout.acl != NO_ACLS:  # setfacl refuses to change a malformed ACL
+            machine.check("setfacl", "--modify", f"u:{STRANGER}:r", machine.folder / "pawl-state")

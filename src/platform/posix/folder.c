@@ -113,6 +113,20 @@ static mode_t for_file(mode_t for_folder)
     return (for_folder & S_IWOTH) != 0 ? ACL_READ_WRITE : 0;
 }
 
+/* Adds an entry to the @n entries of @acl, and returns their new number. setfacl refuses an ACL
+ * that names a user or a group twice, so such entries are merged. */
+static size_t acl_add(struct acl *acl, size_t n, struct acl_entry entry)
+{
+    for (size_t i = 0; i < n; i++) {
+        if (acl->entries[i].tag == entry.tag && acl->entries[i].id == entry.id) {
+            acl->entries[i].permissions |= entry.permissions;
+            return n;
+        }
+    }
+    acl->entries[n] = entry;
+    return n + 1;
+}
+
 /* Gives a file the ACL of its folder, or the equivalent of the folder's mode. If the file has
  * another owner or group than the folder, those of the folder get named entries. This needs no
  * privilege. Returns false if it fails, as on a file system without ACLs. */
@@ -141,7 +155,7 @@ static bool share_by_acl(int fd, const struct stat *file, const char *path,
             acl.entries[n++] = acl_entry(OWNING_GROUP, for_file(for_any_group), 0);
             acl.entries[n++] = acl_entry(GROUP, permissions, folder->st_gid);
         } else if (tag == USER || tag == OWNING_GROUP || tag == GROUP) {
-            acl.entries[n++] = acl_entry(tag, permissions, le32toh(source.entries[i].id));
+            n = acl_add(&acl, n, acl_entry(tag, permissions, le32toh(source.entries[i].id)));
         }
     }
     acl.entries[n++] = acl_entry(MASK, ACL_READ_WRITE, 0);
@@ -194,9 +208,11 @@ static void share_like_folder(int fd, const char *path)
 #ifdef PAWLI_LINUX
     if (!has_right_owner || writers != 0) {
         /* If the folder has an ACL, the group bits of its mode are only a mask, and do not say who
-         * may write. If the file has inherited one, its group bits would enable all its entries. */
+         * may write. An ACL that the file has inherited must be removed, because the file's group
+         * bits would enable all its entries. */
         bool has_acl =
-            getxattr(path, ACL_ATTRIBUTE, NULL, 0) > 0 || fgetxattr(fd, ACL_ATTRIBUTE, NULL, 0) > 0;
+            getxattr(path, ACL_ATTRIBUTE, NULL, 0) > 0 ||
+            (fgetxattr(fd, ACL_ATTRIBUTE, NULL, 0) > 0 && fremovexattr(fd, ACL_ATTRIBUTE) != 0);
 
         if ((has_acl || !has_right_owner) && share_by_acl(fd, &file, path, &folder))
             return;
