@@ -23,6 +23,28 @@ def run(code, client, work):
 
 
 @pytest.mark.slow
+def test_celery_task_is_retried_until_its_lock_is_free(client, redis):
+    import celery
+
+    work = mock.Mock()
+    code = recipe("bindings/python", "def ship_order").replace("max_hold=", "wait=0, max_hold=")
+    task = run(code, client, work)["ship_order"]
+    with celery.Celery(broker=f"redis+socket://{redis.socket}") as app, app.connection() as broker:
+        with (
+            pawl.Client(redis.url) as other,
+            other.lock("order:7"),
+            pytest.raises(celery.exceptions.Retry),
+        ):
+            # A worker's context after ten retries.
+            task.push_request(args=[7], retries=10, called_directly=False)
+            task.run(7)
+        task.pop_request()
+        arguments, *_ = broker.SimpleQueue("celery", no_ack=True).get_nowait().payload
+        for n_runs in (1, 2):
+            assert task.apply(arguments).state == "SUCCESS" and work.call_count == n_runs
+
+
+@pytest.mark.slow
 def test_scheduled_celery_task_runs_again_after_its_minimum_hold(client):
     work = mock.Mock()
     code = recipe("bindings/python", "def send_report").replace("min_hold=30", "min_hold=3")
