@@ -274,8 +274,10 @@ def test_job_starts_once_with_its_full_time_or_a_host_fails(store_name, state, m
         trials = [future.result() for future in running]
 
     struck = [trial for trial in trials if trial.has_struck]
-    missed = [trial.name for trial in trials if not trial.starts]
-    print(f"{len(trials)} trials, {len(struck)} with a fault; no start in: {missed}")
+    print(f"{len(trials)} trials, {len(struck)} with a fault")
+    for trial in trials:
+        if not trial.starts:
+            print(f"{trial.name}: no start: exits {trial.exits}")
     failures = [
         f"{trial.name}: {rule}: starts {trial.starts}, exits {trial.exits}"
         for trial in trials
