@@ -497,6 +497,10 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
         present |= ballot->votes[i].present;
     }
     final = tally->n_replies >= quorum->majority && (overdue || !in_flight);
+    /* A node that never had the hold does not keep its minimum hold time. If only a minority keeps
+     * that time, the other nodes grant the lock when its lease ends, and a job runs twice. */
+    if (ballot->min_hold_ms > 0 && !lost && pawli_tally_count(tally, 0) < quorum->majority)
+        final = false;
     if (ballot->must_report && (lost || final || removed.votes >= quorum->majority)) {
         struct pawli_outcome result =
             lost ? pawli_tally_most_common(tally, PAWL_ENOTHELD) : removed;

@@ -12,6 +12,8 @@ from clitest import BUSY, DENIED, PAWL, REFUSED, USAGE, held, pawl, queued, star
 from cases import HANG_TIMEOUT_S, await_true
 from pawl_cli import Job, try_lock
 from proxy import Proxy
+from stores.base import free_port
+from stores.redlock import Redlock
 
 RECORD = "k:pawl-started"
 CRON = ["run", "--on-busy", "skip", "--min-hold", "1h"]
@@ -260,3 +262,20 @@ def test_writer_of_an_unconfirmed_record_skips_only_for_another_record(redis, ot
                 redis("DEL", "k")
             assert run.stdout.read() == (b"" if other_host_starts else b"ran\n")
             assert run.wait() == 0
+
+
+class LosesReleases(Proxy):
+    """Closes each connection that sends a release with the minimum hold time of CRON."""
+
+    def change(self, _number, _to_server, data):
+        return None if b"\0%d\0" % 3600000 in data else data
+
+
+@pytest.mark.slow
+def test_job_does_not_start_with_its_record_on_a_minority_of_redlock_nodes():
+    """The other nodes would grant the record again as soon as its lease has ended."""
+    with Redlock(size=3) as store, LosesReleases(store.members[1].port) as proxy:
+        url = store.url_for([store.members[0].port, proxy.port, free_port()])
+        options = ["--min-hold", "1h", "--wait", "0"]
+        refused = pawl(url + "?release_timeout=1s", "run", *options, *JOB)
+    assert refused.out == "" and "its start could not be recorded" in refused.err
