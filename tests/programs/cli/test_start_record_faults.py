@@ -21,7 +21,7 @@ from typing import NamedTuple
 import pytest
 
 from cases import DIES_WITH_PARENT, HANG_TIMEOUT_S
-from pawl_cli import PAWL, environment
+from pawl_cli import PAWL, environment, pawl
 from proxy import Proxy
 from stores.base import signal_tree
 from stores.etcd import Etcd
@@ -46,7 +46,9 @@ MAX_HOLD_S = 600
 # wait for another run's record takes longer in these trials.
 START_DELAY_MAX_S = 7
 ABANDONED_RECORD_S = 10
-PARALLEL_TRIALS = 80
+# For a store with one server. All proxies run in this process. With more of them, the replies
+# become so slow that hosts fail without a fault.
+PARALLEL_TRIALS = 48
 TRIAL_INTERVAL_S = 0.15
 
 
@@ -254,6 +256,8 @@ def many_files():
 
 def count_requests(store, after_crash):
     """Return how many requests the first host sends if nothing fails."""
+    # Only a store's first client loads the scripts or creates the tables.
+    pawl(store, "run", "--min-hold", "1s", "warm-up", "--", "true", code=0)
     trial = Trial(store, MODES["skip"], after_crash, Fault("nothing"), 0).run()
     assert len(trial.starts) == 1 and trial.exits == [(0, "")] * 3
     return trial.first.n_requests
@@ -265,7 +269,10 @@ def count_requests(store, after_crash):
 @pytest.mark.parametrize("store_name, state", CASES)
 def test_job_starts_once_with_its_full_time_or_a_host_fails(store_name, state, mode):
     after_crash = state == "crashed"
-    with STORES[store_name]() as store, ThreadPoolExecutor(PARALLEL_TRIALS) as pool:
+    with (
+        STORES[store_name]() as store,
+        ThreadPoolExecutor(PARALLEL_TRIALS // len(store.members)) as pool,
+    ):
         positions = range(1, count_requests(store, after_crash) + 1)
         running = []
         for position, fault in itertools.product(positions, FAULTS):
@@ -276,8 +283,8 @@ def test_job_starts_once_with_its_full_time_or_a_host_fails(store_name, state, m
     struck = [trial for trial in trials if trial.has_struck]
     print(f"{len(trials)} trials, {len(struck)} with a fault")
     for trial in trials:
-        if not trial.starts:
-            print(f"{trial.name}: no start: exits {trial.exits}")
+        if not trial.starts or any(code > 0 for code, _ in trial.exits):
+            print(f"{trial.name}: {len(trial.starts)} starts, exits {trial.exits}")
     failures = [
         f"{trial.name}: {rule}: starts {trial.starts}, exits {trial.exits}"
         for trial in trials
