@@ -29,16 +29,7 @@ from proxy import Proxy
 from redis_format import internal_keys
 from stores.redis import acl_words
 
-READ_ONLY = (
-    "ACL",
-    "SETUSER",
-    "reader",
-    "on",
-    ">p",
-    *acl_words("~*", "&*"),
-    "+@read",
-    "+@connection",
-)
+READ_ONLY = acl_words("ACL", "SETUSER", "reader", "on", ">p", "~*", "&*", "+@read", "+@connection")
 
 
 def test_store_error_is_reported_and_the_job_does_not_run():
@@ -47,7 +38,7 @@ def test_store_error_is_reported_and_the_job_does_not_run():
         Redis("--requirepass", "permissions") as closed,
         Redis() as redis,
         Redis(tcp=True) as master,
-        Redis("--replicaof", f"127.0.0.1 {master.port}") as replica,
+        Redis("--replicaof", "127.0.0.1", master.port) as replica,
     ):
         redis(*READ_ONLY)
         redis("LPUSH", "list", "x")
