@@ -17,7 +17,7 @@ subdir('hiredis')
 clients = {}
 subdir('etcd')
 subdir('zookeeper')
-libpq_dep = dependency('libpq', version: '>= 12', required: get_option('postgresql'))
+libpq_dep = dependency('libpq', version: '>= 13', required: get_option('postgresql'))
 if libpq_dep.found()
   clients += {'postgresql': {'headers': ['libpq-fe.h'], 'libraries': [libpq_dep]}}
 endif
@@ -26,7 +26,7 @@ endif
 optional_stores = []
 foreach store, needs : {
   'etcd': 'nghttp2, and protobuf-c 1.3 or later with its compiler',
-  'postgresql': 'libpq 12 or later',
+  'postgresql': 'libpq 13 or later',
   'zookeeper': 'libzookeeper_st.a 3.7 or later',
 }
   if get_option(store).disabled()
