@@ -57,9 +57,10 @@ programs = []
 man_pages = []
 # Lets a copy of build/bin find a copy of build/lib. Meson removes it on installation.
 programs_rpath = '$ORIGIN/../lib'
-# Installed programs need an rpath only outside the loader's default prefixes.
+# Installed programs need an rpath only outside the loader's default folders. RHEL's loader does not
+# search /usr/local/lib64.
 installed_rpath = get_option('prefix') / get_option('libdir')
-if get_option('prefix') in ['/usr', '/usr/local']
+if get_option('prefix') in ['/usr', '/usr/local'] and installed_rpath != '/usr/local/lib64'
   installed_rpath = ''
 endif
 

@@ -93,8 +93,8 @@ jobs:
           dnf install -y --enablerepo=crb findutils gcc git meson util-linux hiredis-devel \
             inih-devel jansson-devel libmicrohttpd-devel libpq-devel openssl-devel sqlite-devel
       - uses: actions/checkout@v4
-      - run: ./dev build --no-tests
-      - run: build/bin/pawl run --url file:///tmp/locks job -- build/bin/pawl-dashboard --version
+      - run: ./dev build --no-tests && meson install -C build --no-rebuild
+      - run: pawl run --url file:///tmp/locks job -- pawl-dashboard --version
 
   # The recovery rules read the text of INFO and CLUSTER NODES, which any release can change.
   newest-server:
