@@ -108,9 +108,19 @@ def write_wheel(folder, platform, library_name, library, license_expression, lic
     return f"{STEM}-{tag}.whl"
 
 
-def build_library(build):
+def check_system():
     if sys.platform != "linux":
-        raise SystemExit("pip can compile libpawl only on Linux. Install a wheel from ./dev dist.")
+        raise SystemExit(
+            "pip can compile libpawl only on Linux. Use WSL, or build a wheel with Docker: "
+            "see docs/containers.md."
+        )
+    # pip itself checks requires-python only after the build.
+    if sys.version_info < (3, 10):
+        raise SystemExit(f"pawl needs Python 3.10 or later, not {sys.version.split()[0]}.")
+
+
+def build_library(build):
+    check_system()
     env = dict(os.environ)
     # pip isolates the build through PYTHONPATH, which hides the modules of a system-wide Meson. If
     # Meson fails to start, run it without that variable.
@@ -136,6 +146,7 @@ def build_library(build):
 
 
 def get_requires_for_build_wheel(config_settings=None):
+    check_system()
     return [tool for tool in ("meson", "ninja") if shutil.which(tool) is None]
 
 
