@@ -119,6 +119,8 @@ passes()
 {
     for name in $(echo "${1#*:}" | tr '|' ' '); do
         case $1 in
+        program:cc*) [ -n "${CC:-}" ] || command -v "$name" ;;
+        program:redis-server*) command -v "${PAWL_REDIS_SERVER:-$name}" ;;
         program:*) command -v "$name" ;;
         library:*) pkg-config --exists "$name" ;;
         module:*) python3 -c "import $name" ;;
@@ -135,7 +137,8 @@ check_groups()
     done | sed 's/:/ /; s/|/ or /g; s/ module / Python module /' | sort)
     [ -z "$missing" ] ||
         fail "there is no apt. Install these with your package manager, and run ./dev again:
-$missing" "A library counts as installed if pkg-config finds its development files."
+$missing" "A library counts as installed if pkg-config finds its development files." \
+            "docs/abi.md has the minimum versions, and the commands for Rocky Linux."
 }
 
 # install_groups GROUP...: see packages.list.
@@ -159,7 +162,7 @@ install_missing()
 {
     as_root true ||
         fail "installing packages needs root or sudo. Missing: $(echo "$missing" | tr '\n?' '  ')" \
-            "Run './dev install' as root, then try again."
+            "Install them with apt as root, then try again."
     case $missing in
     *\?*)
         apt_update

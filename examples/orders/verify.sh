@@ -116,9 +116,9 @@ start_all()
     done
     [ -x "$program" ] || fail "$program is not built; run ./dev build"
     server=${PAWL_REDIS_SERVER:-$(command -v redis-server || command -v valkey-server)} ||
-        fail "there is no redis-server and no valkey-server; run ./dev install"
+        fail "there is no redis-server and no valkey-server; install Redis or Valkey"
     cli=$(command -v redis-cli || command -v valkey-cli) ||
-        fail "there is no redis-cli and no valkey-cli; run ./dev install"
+        fail "there is no redis-cli and no valkey-cli; install Redis or Valkey"
     # Redis 7.2 and later exit if the user's locale is not installed.
     LC_ALL=C "$server" --port 0 --unixsocket "$dir/redis.sock" --save '' --appendonly no \
         --dir "$dir" >"$dir/redis.log" 2>&1 &

@@ -29,7 +29,7 @@ static const struct db_driver *find_driver(const char *location)
     log_line(LOG_ERROR, "db: expected FILE, sqlite:FILE or postgresql://USER:PASSWORD@HOST/NAME "
                         "with special characters percent-encoded");
 #else
-    log_line(LOG_ERROR, "db: expected FILE or sqlite:FILE; PostgreSQL needs -Dpostgres=enabled");
+    log_line(LOG_ERROR, "db: expected FILE or sqlite:FILE; PostgreSQL needs -Dpostgresql=enabled");
 #endif
     return NULL;
 }
