@@ -12,7 +12,7 @@ import stores
 from cases import await_true
 from pawl_cli import USAGE, pawl, try_lock
 from proxy import Proxy
-from stores.base import free_port
+from stores.base import free_port, require_backend
 from stores.etcd import Etcd
 from stores.redis import RedisServer, make_certificates
 
@@ -157,6 +157,7 @@ def test_slow_login_does_not_use_up_the_time_of_the_first_acquires(actor):
 @pytest.mark.slow
 def test_login_that_never_ends_does_not_keep_a_try_waiting(actor):
     """The server accepts the user, and then sends parameters for ever."""
+    require_backend("postgresql")
     authentication_ok, parameter_status = b"R\0\0\0\x08\0\0\0\0", b"S\0\0\0\x08a\0b\0"
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url = f"postgresql://app@127.0.0.1:{listener.getsockname()[1]}/shop?sslmode=disable"

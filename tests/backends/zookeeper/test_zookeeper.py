@@ -26,7 +26,7 @@ from pawl_cli import (
     try_lock,
 )
 from proxy import Proxy
-from stores.base import free_port, process_tree
+from stores.base import free_port, process_tree, require_backend
 from stores.zookeeper import JARS, ZooKeeper, java
 
 kazoo_client = pytest.importorskip("kazoo.client")
@@ -598,6 +598,7 @@ def test_client_cannot_create_more_paths_than_a_session_can_end_with(actor):
 
 def test_acquire_that_was_never_sent_needs_no_cleanup():
     """Otherwise each one keeps retrying until the outage ends, and closing waits for it."""
+    require_backend("zookeeper")
     url = f"zookeeper://127.0.0.1:{free_port()}?release_timeout=60s"
     pawl(url, "run", "--wait", "200ms", "k", "--", "true", code=UNREACHABLE)
 

@@ -10,11 +10,13 @@ import tempfile
 import setup_step
 from cases import await_true
 from resp import Client
-from stores.base import Member, Store, claim_port, find_program, free_port
+from stores.base import Member, Store, Unavailable, claim_port, find_program, free_port
 
 
 def server_program():
-    return os.environ.get("PAWL_REDIS_SERVER") or find_program("redis-server", "valkey-server")
+    return os.environ.get("PAWL_REDIS_SERVER") or find_program(
+        "redis-server", "valkey-server", error=Unavailable
+    )
 
 
 @functools.cache

@@ -29,9 +29,10 @@ def java(*jars):
     for jar in (CLASSPATH.split(":")[0], *jars):
         if not os.path.exists(jar):
             raise Unavailable(f"{jar} is not installed; see tools/packages.list")
-    with zipfile.ZipFile(CLASSPATH.split(":")[0]) as server:
-        if "org/apache/zookeeper/server/ContainerManager.class" not in server.namelist():
-            raise Unavailable(f"{server.filename} is too old: it has no container nodes")
+    if "PAWL_ZOOKEEPER_CLASSPATH" not in os.environ:
+        with zipfile.ZipFile(CLASSPATH) as server:
+            if "org/apache/zookeeper/server/ContainerManager.class" not in server.namelist():
+                raise Unavailable(f"{CLASSPATH} is too old: it has no container nodes")
     return [
         find_program("java", error=Unavailable),
         "-Xmx256m",

@@ -33,6 +33,7 @@ from clitest import (
     skip_unless_permitted,
     started,
 )
+from stores.base import require_backend
 from stores.redis import acl_words
 
 ODD = ("a b", "q'\"`$(id)", "l1\nl2", "tab\t", "замок-锁-🔒", "{a}b}", "%s%n")
@@ -677,9 +678,10 @@ def test_release_reports_an_unreachable_store(redis):
         "redis://127.0.0.1:1",
         "redis+cluster://127.0.0.1:1",
         "redis+sentinel://127.0.0.1:1/main",
-        "etcd://127.0.0.1:1",
         "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3",
+        "etcd://127.0.0.1:1",
     ):
+        require_backend(url.partition(":")[0])
         done = pawl(url, "release", "k", handle)
         assert done.code == UNREACHABLE, (url, done)
 

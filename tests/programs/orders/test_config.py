@@ -6,6 +6,7 @@ from pathlib import Path
 
 from cases import TIMEOUT_S
 from orders_harness import PROGRAM
+from stores.base import require_backend
 
 
 def run(*args, **env):
@@ -75,6 +76,7 @@ def test_passwords_are_never_shown(start):
         done = run(option)
         assert done.returncode == 2, done
         assert "S3CRET" not in done.stdout + run(option, "--print-config").stdout
+    require_backend("postgresql")
     service = start(
         "--url",
         "redis://:S3CRET@127.0.0.1:1",
