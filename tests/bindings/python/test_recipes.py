@@ -2,6 +2,7 @@
 
 import signal
 import time
+import uuid
 from unittest import mock
 
 import pytest
@@ -17,7 +18,8 @@ def recipe(page, text):
 
 def run(code, client, work):
     """Run a recipe with `work` in place of print(), and return the names that it defines."""
-    names = {"__name__": "recipe", "pawl": pawl, "locks": client, "print": work}
+    # Celery keeps the first task of each name for the life of the process.
+    names = {"__name__": f"recipe_{uuid.uuid4().hex}", "pawl": pawl, "locks": client, "print": work}
     exec(code, names)
     return names
 
