@@ -48,14 +48,17 @@ def test_celery_task_is_retried_until_its_lock_is_free(client, redis):
 
 @pytest.mark.slow
 def test_scheduled_celery_task_runs_again_after_its_minimum_hold(client):
+    import celery
+
     work = mock.Mock()
     code = recipe("bindings/python", "def send_report").replace("min_hold=30", "min_hold=3")
     task = run(code, client, work)["send_report"]
-    for n_runs in (1, 2):
-        task()
-        task()
-        assert work.call_count == n_runs
-        await_true(lambda: is_free(client, "report"), "the end of the minimum hold", 20)
+    with celery.Celery():
+        for n_runs in (1, 2):
+            task()
+            task()
+            assert work.call_count == n_runs
+            await_true(lambda: is_free(client, "report"), "the end of the minimum hold", 20)
 
 
 @pytest.mark.slow
