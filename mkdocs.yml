@@ -92,13 +92,13 @@ nav:
       - The Redis protocol | Redis 协议: docs/protocol.md
       - The ordered recipe | 有序队列算法: docs/ordered-recipe.md
       - Contributing | 参与开发: CONTRIBUTING.md
-      - Checks of 0.1.0 | 0.1.0 的发布检查: docs/release-checks-0.1.0.md
       - Simulator | 模拟器: tests/sim/README.md
       - Fault injection | 故障注入: tests/faults/README.md
       - Mutation tests | 变异测试: tests/mutants/README.md
 not_in_nav: |
   /bench/
   /bindings/
+  release-checks-*.md
   /examples/
 
 theme:
