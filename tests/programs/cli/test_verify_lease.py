@@ -49,7 +49,7 @@ def test_interrupted_verify_leaves_a_short_lease(redis):
 
 
 def test_verify_reports_a_busy_lock(redis):
-    assert pawl(redis, "acquire", "k").code == 0
+    assert pawl(redis, "acquire", "--lease", "1h", "k").code == 0
     assert pawl(redis, "verify", "--seconds", "1", "k").code == BUSY
 
 
