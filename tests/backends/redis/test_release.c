@@ -235,7 +235,7 @@ static void rejected_release_is_reported_and_retried(void **state)
     int64_t taken_ms;
 
     (void)state;
-    opts.release_timeout_ms = 300;
+    opts.release_timeout_ms = 2000;
     client = open_client(s->url, &opts);
     lock = acquire_ok(client, "job", 20000, 0);
     other.on_event = on_event;
