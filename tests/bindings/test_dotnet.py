@@ -24,7 +24,7 @@ from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, SOURCE, VERSION, awai
 from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
 from pawl_cli import pawl
 from redis_format import n_waiters
-from stores.base import Member, free_port
+from stores.base import Member, free_port, require_backend
 from stores.redis import RedisServer, server_program
 from stores.sentinel import SERVICE, Sentinel
 
@@ -65,6 +65,11 @@ def test_xunit_class(name):
 
 def test_lock_excludes_and_reenters_on_every_store(store):
     xunit(*scenario("ExcludeAndReenter"), PAWL_URL=store.url)
+
+
+def test_scheduled_job_on_zookeeper_stops_the_host():
+    require_backend("zookeeper")
+    xunit(*scenario("ScheduleAJobOnZooKeeper"))
 
 
 def npgsql_string(server, database="postgres"):

@@ -136,8 +136,8 @@ public sealed class HostedServiceTests
     [Fact]
     public async Task MisuseStopsTheHost()
     {
-        async Task RefusedAsync(string message, Action<IServiceCollection> add, string? url = null) =>
-            Assert.Contains(message, (await Assert.ThrowsAnyAsync<Exception>(() => StartAsync(add, url: url))).Message);
+        async Task RefusedAsync(string message, Action<IServiceCollection> add) =>
+            Assert.Contains(message, (await Assert.ThrowsAnyAsync<Exception>(() => StartAsync(add))).Message);
 
         foreach (var cron in new[] { "daily", "0 25 * * *", "0 0 30 2 *", "0 0 2 * * ? 2030" })
             await RefusedAsync($"'{cron}' of job 'k'", services => services.AddScheduledJob<Worker>("k", cron));
@@ -147,8 +147,6 @@ public sealed class HostedServiceTests
         await RefusedAsync("Remove its AddHostedService", services => services.AddLeaderService<Worker>("k").AddHostedService<Worker>());
         await RefusedAsync("implement only IHostedService", services => services.AddLeaderService<IHostedLifecycleService>("k"));
         await RefusedAsync("Lease", services => services.AddLeaderService<Worker>("k", options => options.Lease = TimeSpan.Zero));
-        if (!OperatingSystem.IsWindows()) // which lacks ZooKeeper
-            await RefusedAsync("needs a minimum hold", services => services.AddScheduledJob<Worker>("k", "@daily"), "zookeeper://127.0.0.1:1");
     }
 
     private sealed class BrokenService(Func<CancellationToken, Task> stop) : IHostedService, IDisposable

@@ -1,6 +1,8 @@
 using System.Reflection;
 using System.Runtime.InteropServices;
 using System.Text.Json;
+using Microsoft.Extensions.DependencyInjection;
+using Pawl.Scheduling;
 
 /// <summary>Tests that need something from test_dotnet.py, which runs them one by one.</summary>
 public sealed class Scenarios
@@ -32,6 +34,19 @@ public sealed class Scenarios
             await Task.Delay(1);
             await File.WriteAllTextAsync(Setting("COUNTER"), $"{value + 1}");
         }
+    }
+
+    [Fact(Explicit = true)]
+    public async Task ScheduleAJobOnZooKeeper()
+    {
+        var error = await Assert.ThrowsAnyAsync<Exception>(() => WebApp.StartAsync(
+            services => services.AddPawl("zookeeper://127.0.0.1:1").AddScheduledJob<EmptyJob>("k", "@daily")));
+        Assert.Contains("needs a minimum hold", error.Message);
+    }
+
+    private sealed class EmptyJob : IScheduledJob
+    {
+        public Task RunAsync(ScheduledRun run, CancellationToken cancellationToken) => Task.CompletedTask;
     }
 
     /// <summary>Writes C expressions that must be true with the headers, and resolves every imported function.</summary>
