@@ -377,6 +377,7 @@ class TestRelease:
     def test_another_id_or_owner_releases_nothing(self, lock):
         lock.acquire(hold=1)
         assert lock.release(hold=2) == NotHeld()
+        assert lock.release(hold=2, owner=OTHER) == NotHeld()
         assert len(lock.holds()) == 1
 
     def test_other_key_types_report_not_held(self, lock, redis):
