@@ -35,6 +35,7 @@ foreach name : ['carts', 'handoff', 'unconfirmed']
     executable('test_' + name, 'test_' + name + '.c',
       objects: sim.extract_objects(sim_world),
       link_with: fake_redis,
+      include_directories: inc_tests,
       dependencies: [libpawl_internal_dep, lua_dep, cmocka_dep]),
     suite: 'sim',
     protocol: 'exitcode',

@@ -9,6 +9,7 @@
 
 #include "check.h"
 #include "engine/handle.h"
+#include "lib/seeds.h"
 #include "sim.h"
 
 enum { N_CLIENTS = 3, BUYERS_MAX = 150, ALL_LOCKS = (1 << SIM_LOCKS_MAX) - 1 };
@@ -353,9 +354,9 @@ static struct fr_lua *lua;
 static void run_seeds(void **state)
 {
     static const int64_t latencies_us[] = { 50, 200, 500, 1000, 2000 };
-    const char *n_seeds = getenv("PAWL_SIM_SEEDS");
+    uint64_t n_seeds = seed_count(6);
 
-    for (uint64_t seed = 1; seed <= (n_seeds != NULL ? strtoull(n_seeds, NULL, 10) : 6); seed++) {
+    for (uint64_t seed = 1; seed <= n_seeds; seed++) {
         struct sim_plan plan = { .seed = seed,
                                  .n_clients = N_CLIENTS,
                                  .n_locks = SIM_LOCKS_MAX,

@@ -15,6 +15,7 @@
 #include "core/wait_policy.h"
 #include "engine/admission.h"
 #include "engine/context.h"
+#include "lib/seeds.h"
 #include "world.h"
 
 #define LEASE_MS 6000
@@ -548,15 +549,13 @@ static struct settings settings_for(struct settings base, uint64_t seed)
 
 static void run_seeds(struct settings base)
 {
-    const char *count = getenv("PAWL_SIM_SEEDS"), *first = getenv("PAWL_SIM_FIRST_SEED");
+    const char *first = getenv("PAWL_SIM_FIRST_SEED");
     uint64_t seed = first != NULL ? strtoull(first, NULL, 10) : 0;
-    uint64_t n_seeds = count != NULL ? strtoull(count, NULL, 10) : DEFAULT_SEEDS;
+    uint64_t n_seeds = seed_count(DEFAULT_SEEDS);
     uint64_t end = seed + n_seeds;
     int n_grants = 0, n_losses = 0;
     int64_t n_reused_leases = 0, n_skipped_alive = 0, n_spared_dead = 0;
 
-    if (n_seeds == 0)
-        fail_msg("PAWL_SIM_SEEDS must be a positive number, not '%s'", count);
     for (; seed < end; seed++) {
         start(seed, settings_for(base, seed));
         int limit = seed % 3 == 0 ? (int)between(1, 4) : 0;
