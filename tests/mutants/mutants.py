@@ -38,9 +38,9 @@ class Mutant:
 
     def record_killer(self, test):
         """Replace the field 'seen by' in the mutant's list."""
-        before, heading, rest = self.list_path.read_text("utf-8").partition(
-            f"[{self.name}]\nbreaks:"
-        )
+        text = self.list_path.read_text("utf-8")
+        # A name can also end the id of a parametrised test, so match a whole line.
+        before, heading, rest = re.split(rf"(?m)^(\[{re.escape(self.name)}\])$", text)
         rest = rest.replace(f"seen by: {self.fields['seen by']}\n", f"seen by: {test}\n", 1)
         self.list_path.write_text(before + heading + rest, "utf-8")
 

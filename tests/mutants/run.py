@@ -35,6 +35,7 @@ class Tree:
             ".",
         )
         if not (self.path / "build/build.ninja").exists():
+            print(f"building in {self.path} for the first time", flush=True)
             self.check("meson", "setup", "build", "-Doptimization=0", "-Ddebug=false")
         self.check("ninja", "-C", "build")
         targets = json.loads((self.path / "build/meson-info/intro-targets.json").read_bytes())
@@ -86,14 +87,19 @@ class Tree:
         )
         return failed[0] if failed else None
 
+    def search_in(self, path):
+        """Return a failing test of a file or folder, or None. A second run rules out a flaky one."""
+        found = self.first_failure(path, "-n4", "--dist=loadgroup")
+        return found and self.first_failure(found)
+
     def find_killer(self, mutant, search):
         """Return a test that fails with the mutant and passes without it, or None."""
         known = "tests/" + mutant.fields["seen by"]
+        path, _, test_name = known.partition("::")
         with mutant.applied(self.path):
-            killer = self.first_failure(known)
-            if not killer and search and "::" in known:
-                found = self.first_failure(known.partition("::")[0], "-n4", "--dist=loadgroup")
-                killer = found and self.first_failure(found)  # rules out a flaky failure
+            killer = self.first_failure(known) if test_name else self.search_in(path)
+            if not killer and search and test_name:
+                killer = self.search_in(path) or self.search_in(os.path.dirname(path))
         if killer and killer not in self.passing:
             if self.first_failure(killer):
                 raise RuntimeError(f"{killer} also fails without the mutant")
