@@ -102,13 +102,14 @@ def parse_short_reply(script, value):
     if script == "release" and isinstance(value, bytes):
         return ok(holds=0, notification=value)
     assert isinstance(value, int), f"{script}.lua replied {value!r}"
+    if script == "acquire" and value < 0:
+        return Reply(code="QUEUED", is_short=True, ticket=-value)
+    assert value > 0, f"{script}.lua replied {value}, which is not a time"
     if script == "release":
         return ok(now_us=value, holds=0, notification=b"")
     if script == "vote":
         return ok(now_us=value)
     assert script == "acquire", f"{script}.lua has no short reply, but replied {value}"
-    if value < 0:
-        return Reply(code="QUEUED", is_short=True, ticket=-value)
     return ok(now_us=value, token=value)
 
 
