@@ -302,6 +302,39 @@ static void delayed_extend_does_not_shorten_a_later_one(void **state)
     relay_free(relay);
 }
 
+static void extend_that_is_confirmed_after_the_loss_reports_the_loss(void **state)
+{
+    struct server *s = *state;
+    struct relay *relay = relay_start(s->socket);
+    struct pawl_client_options client_opts = { PAWL_SIZE, .command_timeout_ms = 60000 };
+    struct pawl_client *client = open_client(relay_url(relay), &client_opts);
+    struct pawl_client *other = open_client(s->url, NULL);
+    struct pawl_lock *lock = acquire_ok(client, "warm", 20000, 0);
+    struct pawl_lock_options opts = lock_options(slack_ms(2000), 0);
+    struct pawl_lock *next;
+    struct done extended = { 0 };
+
+    EXPECT_RESULT(pawl_lock_extend(lock, 30000), 0); /* Loads the script. */
+    EXPECT_RESULT(release_and_free(lock), 0);
+
+    opts.flags = PAWL_NO_RENEW;
+    lock = acquire_with(client, "job", &opts);
+    relay_hold(relay, RELAY_DOWN, true);
+    EXPECT_RESULT(pawl_lock_extend_async(lock, 90000, on_done, &extended), 0);
+    EVENTUALLY(5000, pttl(s, "job") > 60000);
+    /* When the first lease ends, the client releases the lock that Redis has extended. */
+    next = acquire_ok(other, "job", 20000, 30000);
+    relay_hold(relay, RELAY_DOWN, false);
+    await_done(client, &extended, 5000);
+    EXPECT_RESULT(extended.result, PAWL_ELOST_EXPIRED);
+
+    pawl_lock_free(lock);
+    EXPECT_RESULT(release_and_free(next), 0);
+    pawl_client_close(other);
+    pawl_client_close(client);
+    relay_free(relay);
+}
+
 static void statistics_count_failures_and_reconnects(void **state)
 {
     struct server *s = *state;
@@ -365,6 +398,7 @@ int main(void)
         SERVED(renewal_restores_missing_ttl),
         SERVED(extend_that_cannot_be_sent_leaves_the_lease_as_before),
         SERVED(delayed_extend_does_not_shorten_a_later_one),
+        SERVED(extend_that_is_confirmed_after_the_loss_reports_the_loss),
         SERVED(statistics_count_failures_and_reconnects),
         SERVED(late_renewal_is_counted_and_warned_of),
     };
