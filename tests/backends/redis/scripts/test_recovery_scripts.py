@@ -5,7 +5,7 @@ import pytest
 from cases import await_true
 from pawl_cli import pawl
 from redis_format import hold_text
-from script_replies import DeadlineError, LostRevoked, NotHeld, NotReady, Ok, StillHeld
+from script_replies import DeadlineError, LostRevoked, NotHeld, NotReady, Ok, Queued, StillHeld
 from scripts import (
     CALLER,
     DAY_US,
@@ -117,6 +117,19 @@ def test_reclaim_does_not_undo_a_force_release(lock):
     assert lock.reclaim(token=5) == Ok()
     assert lock.force(immediate=True) == Ok()
     assert lock.reclaim(token=5) == LostRevoked()
+
+
+def test_force_release_hands_the_lock_to_no_waiter(redis, lock):
+    with redis.client() as subscriber:
+        subscriber.command("SUBSCRIBE", "pawl:i:other")
+        before = Scripts(lock.client)
+        before.acquire(hold=1)
+        assert before.join(hold=2, subscriber="pawl:i:other") == Queued()
+        # During a recovery period, a force-release removes only a holder that has released.
+        assert before.release(hold=1, min_hold_ms=60000) == Ok()
+        assert lock.force(immediate=True) == Ok()
+        assert lock.holders() == []
+        assert lock.client.command("ZCARD", lock.queue) == 1
 
 
 def test_reclaim_keeps_other_data(lock):
