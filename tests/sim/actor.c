@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "check.h"
+#include "check_results.h"
 #include "engine/handle.h"
 #include "sim.h"
 
@@ -12,22 +13,22 @@
 
 enum actor_state { IDLE, ACQUIRING, HOLDING, RELEASING };
 
-/* A pending asynchronous call. */
+/* A pending call. */
 struct call {
     struct sim_actor *actor;
     unsigned generation;
     bool used;
     bool canceled;
-    int lock;
-    int64_t started_ns;
+    struct sim_observer observer;
     int64_t started_boot_ns;
     int64_t wait_ms;
     bool no_renew;
     bool may_upgrade; /* exclusive, by an owner that may be a reader */
-    char owner[PAWL_OWNER_TEXT_MAX + 1];
-    char hold_id[33];
+    int64_t min_hold_ms;
     bool hold_may_stay;
-    uint64_t token;
+    bool blocks;
+    int state;                  /* of a release: what pawl_lock_check() returned before it */
+    struct pawl_lock *extended; /* of an extend; NULL once the actor has dropped that handle */
     uint64_t id;
 };
 
@@ -123,6 +124,9 @@ static void drop_handle(struct sim_actor *actor, int i, void (*dispose)(struct p
 {
     struct sim_handle *handle = &actor->handle[i];
 
+    for (int k = 0; k < CALLS_MAX; k++)
+        if (actor->call[k].extended == handle->lock)
+            actor->call[k].extended = NULL;
     sim_check_forget(handle);
     dispose(handle->lock);
     if (i != --actor->n_handles) { /* move the last handle into the gap */
@@ -142,13 +146,20 @@ static void drop_all(struct sim_actor *actor)
     actor->owner = NULL;
 }
 
+static void end_call(struct call *call)
+{
+    if (call->used)
+        sim_observer_stop(&call->observer);
+    call->used = false;
+}
+
 void sim_actor_reset(struct sim_actor *actor)
 {
     actor->step++;
     for (int i = 0; i < CALLS_MAX; i++) {
         if (actor->call[i].used && !actor->client->killed)
             sim_fail(actor->client->w, "I7: a call was still pending after its client closed");
-        actor->call[i].used = false;
+        end_call(&actor->call[i]);
     }
     drop_all(actor);
     actor->acquire = NULL;
@@ -162,10 +173,28 @@ void sim_actor_free(struct sim_actor *actor)
 
 /* ---- calls ---- */
 
-static struct call *new_call(struct sim_actor *actor, int lock)
+static void count_if(const struct sim_actor *actor, bool occurred, enum sim_workload workload)
 {
-    struct sim_world *w = actor->client->w;
+    actor->client->w->coverage.workloads[workload] += occurred;
+}
 
+/* Returns true with the probability @ppm, but only in the runs that stress the calls. */
+static bool stresses(struct sim_actor *actor, int64_t ppm)
+{
+    const struct sim_world *w = actor->client->w;
+
+    return w->plan.stresses_calls && !w->fault_free && !w->healing && sim_chance(&actor->rng, ppm);
+}
+
+/* Starts to observe a call. Returns NULL if too many are pending. */
+static struct call *new_call(struct sim_actor *actor, struct sim_observer observer)
+{
+    bool stores_min_hold = actor->client->w->now_ns < observer.hold.min_hold_end_ns;
+
+    if (stresses(actor, stores_min_hold ? 300000 : 30000))
+        sim_fault_aim(actor->client, observer.hold.lock);
+    if (stresses(actor, stores_min_hold ? 500000 : 30000))
+        sim_fault_break_links(actor->client);
     for (int i = 0; i < CALLS_MAX; i++) {
         struct call *call = &actor->call[i];
 
@@ -175,8 +204,9 @@ static struct call *new_call(struct sim_actor *actor, int lock)
         call->used = true;
         call->actor = actor;
         call->generation = actor->client->generation;
-        call->lock = lock;
-        call->started_ns = w->now_ns;
+        call->observer = observer;
+        call->observer.client = actor->client;
+        sim_observer_start(&call->observer);
         call->started_boot_ns = sim_boot_ns(actor->client);
         return call;
     }
@@ -192,7 +222,7 @@ static bool complete_call(struct call *call, const char *what, int result)
         sim_fail(client->w, "I7: %s completed twice", what);
         return false;
     }
-    call->used = false;
+    end_call(call);
     if (client->killed)
         return false;
     sim_log(client->w, what, client->number, result);
@@ -252,7 +282,7 @@ static void check_time(const struct call *call, int result)
         limit_ns += 40 * client->w->plan.latency_ns + 300 * SIM_MS;
     else if (limit_ns < try_ns)
         limit_ns = try_ns;
-    if (call->wait_ms != PAWL_FOREVER && client->disturbed_ns < call->started_ns &&
+    if (call->wait_ms != PAWL_FOREVER && client->disturbed_ns < call->observer.started_ns &&
         took_ns > limit_ns + 10 * SIM_MS)
         sim_fail(client->w, "I7: an acquire with a timeout of %lld ms took %lld ms",
                  (long long)call->wait_ms, (long long)(took_ns / SIM_MS));
@@ -261,6 +291,7 @@ static void check_time(const struct call *call, int result)
 static void check_result(const struct call *call, int result)
 {
     struct sim_world *w = call->actor->client->w;
+    const struct sim_hold *hold = &call->observer.hold;
     bool busy = result == PAWL_EBUSY;
 
     if (result == PAWL_ECLOSED)
@@ -272,8 +303,8 @@ static void check_result(const struct call *call, int result)
     if (result == PAWL_ECANCELED && !call->canceled)
         sim_fail(w, "I7: acquire returned %s", pawl_result_name(result));
     /* Skip shared owners: a handoff to another waiter of the same owner also counts as busy. */
-    if (busy && strstr(call->owner, ":actor") != NULL &&
-        !sim_check_was_busy(w, call->lock, call->owner, call->started_ns))
+    if (busy && strstr(hold->owner, ":actor") != NULL &&
+        !sim_check_was_busy(w, hold->lock, hold->owner, call->observer.started_ns))
         sim_fail(w, "I7: acquire returned %s, but the lock was free", pawl_result_name(result));
     if (result != 0 && !pawli_is_error(result) && !busy && result != PAWL_ECANCELED)
         sim_fail(w, "I7: acquire returned %s", pawl_result_name(result));
@@ -281,7 +312,7 @@ static void check_result(const struct call *call, int result)
         sim_fail(w, "I7: acquire returned %s", pawl_result_name(result));
     /* The store granted a re-entry that the client could not use, and the wait ended first. */
     if (result == PAWL_EINDETERMINATE &&
-        sim_check_reentered_too_late(w, call->lock, call->owner, call->started_ns))
+        sim_check_reentered_too_late(w, hold->lock, hold->owner, call->observer.started_ns))
         return;
     if (pawli_is_error(result) && w->fault_free)
         sim_fail(w, "I7: acquire returned %s without a fault", pawl_result_name(result));
@@ -289,7 +320,22 @@ static void check_result(const struct call *call, int result)
         sim_fail(w, "I7: granted after its cancel was accepted");
 }
 
-static void take_handle(struct sim_actor *actor, const struct call *call, struct pawl_lock *lock)
+static void count_grant(const struct sim_actor *actor, const struct sim_handle *handle)
+{
+    const struct pawli_part *part = handle->lock->parts[0];
+
+    count_if(actor, part->hold.mode == PAWL_MODE_EXCLUSIVE, SIM_DID_EXCLUSIVE);
+    count_if(actor, part->hold.mode == PAWL_MODE_SHARED, SIM_DID_SHARED);
+    count_if(actor, part->hold.mode == PAWL_MODE_SEMAPHORE, SIM_DID_SEMAPHORE);
+    count_if(actor, handle->no_renew, SIM_DID_FIXED_LEASE);
+    count_if(actor, strstr(part->owner.text, ":actor") == NULL, SIM_DID_SHARED_OWNER);
+    count_if(actor, part->reentered,
+             sim_is_nested(handle) ? SIM_DID_LOCAL_REENTRY : SIM_DID_STORED_REENTRY);
+    count_if(actor, actor->client->w->plan.n_actors > PAWL_FIFO_WAITERS, SIM_DID_CROWD);
+}
+
+static struct sim_handle *take_handle(struct sim_actor *actor, const struct call *call,
+                                      struct pawl_lock *lock)
 {
     struct sim_world *w = actor->client->w;
     struct sim_handle *handle = &actor->handle[actor->n_handles++];
@@ -299,13 +345,14 @@ static void take_handle(struct sim_actor *actor, const struct call *call, struct
     pawli_list_init(&handle->link);
     handle->client = actor->client;
     handle->lock = lock;
-    handle->lock_number = call->lock;
+    handle->lock_number = call->observer.hold.lock;
     handle->token = pawl_lock_token(lock);
     left_ms = pawl_lock_max_hold_remaining_ms(lock);
     handle->max_hold_end_ns =
         left_ms == PAWL_UNLIMITED ? PAWLI_NEVER : sim_boot_ns(actor->client) + left_ms * SIM_MS;
+    handle->min_hold_ms = call->min_hold_ms;
     handle->no_renew = call->no_renew;
-    handle->shared = strstr(call->owner, ":actor") == NULL || actor->n_handles > 1;
+    handle->shared = strstr(call->observer.hold.owner, ":actor") == NULL || actor->n_handles > 1;
     if (actor->n_handles > 1)
         actor->handle[0].shared = true;
     if (actor->early.lock == lock) {
@@ -314,8 +361,9 @@ static void take_handle(struct sim_actor *actor, const struct call *call, struct
         handle->loss_notified = actor->early.loss_notified;
     }
     actor->early.lock = NULL;
-    sim_check_granted(w, handle, call->started_ns);
-    (void)sim_check_handle(w, handle);
+    sim_check_granted(w, handle, call->observer.started_ns);
+    count_grant(actor, handle);
+    return handle;
 }
 
 static void acquired(void *arg, int result, struct pawl_lock *lock)
@@ -330,8 +378,9 @@ static void acquired(void *arg, int result, struct pawl_lock *lock)
     }
     check_result(call, result);
     actor->acquire = NULL;
-    if (result == 0)
-        take_handle(actor, call, lock);
+    sim_judge_acquire(&call->observer, result == 0 ? take_handle(actor, call, lock) : NULL, result);
+    count_if(actor, result == PAWL_EBUSY, call->wait_ms == 0 ? SIM_DID_BUSY_TRY : SIM_DID_TIME_OUT);
+    count_if(actor, result == PAWL_ECANCELED, SIM_DID_CANCEL);
     if (result == PAWL_ECLOSED)
         return;
     if (actor->n_handles == 0) {
@@ -343,6 +392,12 @@ static void acquired(void *arg, int result, struct pawl_lock *lock)
     if (actor->state == ACQUIRING && actor->n_handles == 1)
         actor->until_ns = actor->client->w->now_ns + random_ns(actor, work_ns);
     actor->state = HOLDING;
+    /* Release at once, as for a start record. A Redlock is then often on a bare majority. */
+    if (result == 0 && call->min_hold_ms > 0 && stresses(actor, 600000)) {
+        actor->until_ns = actor->client->w->now_ns;
+        next(actor, SIM_US);
+        return;
+    }
     next(actor, random_ns(actor, lease_ns(actor) / 4));
 }
 
@@ -403,8 +458,6 @@ static void choose_mode(struct sim_actor *actor, struct pawl_lock_options *opts)
     } else if (sim_chance(&actor->rng, plan->reader_ppm)) {
         opts->mode = PAWL_MODE_SHARED;
     }
-    if (sim_chance(&actor->rng, plan->min_hold_ppm))
-        opts->min_hold_ms = sim_between(&actor->rng, 1, 2 * plan->lease_ms);
 }
 
 static struct pawl_lock_options choose_options(struct sim_actor *actor, struct call *call)
@@ -432,6 +485,9 @@ static struct pawl_lock_options choose_options(struct sim_actor *actor, struct c
         choose_mode(actor, &opts);
         call->may_upgrade = opts.mode == PAWL_MODE_EXCLUSIVE;
     }
+    if (w->plan.min_hold_ppm > 0 && sim_chance(&actor->rng, w->plan.min_hold_ppm))
+        opts.min_hold_ms = sim_between(&actor->rng, 1, 3 * w->plan.lease_ms);
+    call->min_hold_ms = opts.min_hold_ms;
     call->no_renew = (opts.flags & PAWL_NO_RENEW) != 0;
     return opts;
 }
@@ -441,13 +497,15 @@ static void start_acquire(struct sim_actor *actor, int lock)
     struct sim_world *w = actor->client->w;
     struct pawl_lock_options opts;
     const char *name = sim_lock_name(lock);
-    struct call *call = new_call(actor, lock);
+    struct sim_hold hold = { .lock = lock };
+    struct call *call;
     int rc;
 
+    (void)snprintf(hold.owner, sizeof hold.owner, "%s", pawl_owner_text(actor->owner));
+    call = new_call(actor, (struct sim_observer){ .hold = hold });
     if (call == NULL)
         return;
     opts = choose_options(actor, call);
-    (void)snprintf(call->owner, sizeof call->owner, "%s", pawl_owner_text(actor->owner));
     rc = pawl_lock_acquire_async(actor->client->pawl, name, &opts, acquired, call, &call->id);
     if (rc < 0)
         sim_fail(w, "acquire was refused: %s (%s)", pawl_result_name(rc), pawl_error_detail());
@@ -456,52 +514,124 @@ static void start_acquire(struct sim_actor *actor, int lock)
 
 /* ---- other operations ---- */
 
+/* A synchronous call runs the world from its own stack, so only one can be in progress. It delays
+ * the client's completions, which a run without faults does not allow. */
+static bool can_block(const struct sim_world *w)
+{
+    return !w->nested && !w->fault_free;
+}
+
+static void begin_blocking(struct call *call)
+{
+    call->blocks = true;
+    call->actor->client->w->nested = true;
+}
+
+/* Passes the result of a synchronous call to the function that judges it. */
+static void end_blocking(struct call *call, pawl_done_cb done, int result)
+{
+    struct sim_client *client = call->actor->client;
+    struct sim_world *w = client->w;
+
+    w->nested = false;
+    done(call, result);
+    if (client->killed)
+        return;
+    if (client->disturbed_ns < w->now_ns)
+        client->disturbed_ns = w->now_ns;
+    sim_client_app_soon(client, SIM_US);
+    /* Another client's key needs PAWL_FORCE_FOREIGN. */
+    if (pawl_result_class(result) == PAWL_CLASS_USAGE &&
+        !(result == PAWL_EINVAL && sim_check_is_foreign(w, call->observer.hold.lock)))
+        sim_fail(w, "I7: a blocking call returned %s", pawl_result_name(result));
+}
+
 static void released(void *arg, int result)
 {
     struct call *call = arg;
-    struct sim_actor *actor = call->actor;
+    struct sim_world *w = call->actor->client->w;
+    const struct sim_hold *hold = &call->observer.hold;
 
-    if (!complete_call(call, "released", result))
+    if (!complete_call(call, "released", result) || result == PAWL_ECLOSED)
         return;
-    if (result != PAWL_ECLOSED)
-        sim_check_released(actor->client->w, call->lock, call->hold_id, call->owner, call->token,
-                           call->hold_may_stay, result);
+    sim_check_released(w, hold->lock, hold->id, hold->owner, hold->token, call->hold_may_stay,
+                       result);
+    sim_judge_release(&call->observer, call->state, result);
+    count_if(call->actor, result == 0, call->blocks ? SIM_DID_BLOCKING_RELEASE : SIM_DID_RELEASE);
+    count_if(call->actor, result == 0 && w->now_ns < hold->min_hold_end_ns, SIM_DID_MIN_HOLD);
 }
 
 static void extended(void *arg, int result)
 {
-    (void)complete_call(arg, "extended", result);
+    struct call *call = arg;
+    struct sim_actor *actor = call->actor;
+    struct sim_handle *handle = NULL;
+
+    if (!complete_call(call, "extended", result))
+        return;
+    for (int i = 0; i < actor->n_handles; i++)
+        if (actor->handle[i].lock == call->extended)
+            handle = &actor->handle[i];
+    sim_judge_extend(&call->observer, handle, result);
+    count_if(actor, result == 0, call->blocks ? SIM_DID_BLOCKING_EXTEND : SIM_DID_EXTEND);
 }
 
 static void inspected(void *arg, int result, struct pawl_lock_info *info)
 {
     struct call *call = arg;
 
-    if (complete_call(call, "inspected", result) && result == 0 && info->mode != PAWL_MODE_SHARED &&
-        info->n_holders > (size_t)info->limit)
-        sim_fail(call->actor->client->w, "I1: inspect shows %lld owners",
-                 (long long)info->n_holders);
+    if (complete_call(call, "inspected", result)) {
+        sim_judge_inspect(&call->observer, info, result);
+        count_if(call->actor, result == 0, SIM_DID_INSPECT);
+    }
     pawl_lock_info_free(info);
-}
-
-static void already_freed(struct pawl_lock *lock)
-{
-    (void)lock;
 }
 
 /* With text, leaves the release to any actor. If none does it, the hold expires. */
 static bool detach_handle(struct sim_actor *actor, struct sim_handle *handle)
 {
-    struct sim_world *w = actor->client->w;
-    char *text = sim_chance(&actor->rng, 700000) ? w->detached : NULL;
+    struct sim_client *client = actor->client;
+    struct sim_world *w = client->w;
+    char text[PAWL_DETACHED_SIZE];
+    bool has_text = sim_chance(&actor->rng, 700000);
+    int64_t until_ns =
+        sim_clock_when(&client->boot, sim_boot_ns(client) + sim_remaining_ms(handle) * SIM_MS);
+    int rc = pawl_lock_detach(pawli_handle_ref(handle->lock), has_text ? text : NULL, sizeof text);
 
-    if (text == NULL)
-        sim_check_detaching(w, handle);
-    if (pawl_lock_detach(handle->lock, text, sizeof w->detached) != 0)
+    if (has_text && !client->killed)
+        sim_judge_detach(handle, rc);
+    if (rc != 0) {
+        pawli_handle_unref(handle->lock);
         return false;
-    sim_log(w, "detached", actor->client->number, handle->lock_number);
-    drop_handle(actor, (int)(handle - actor->handle), already_freed);
+    }
+    sim_log(w, "detached", client->number, handle->lock_number);
+    count_if(actor, true, has_text ? SIM_DID_DETACH_WITH_TEXT : SIM_DID_DETACH);
+    sim_check_detached(w, handle, until_ns);
+    if (has_text) {
+        memcpy(w->detached, text, sizeof text);
+        w->detached_hold = sim_hold_of(handle);
+    }
+    drop_handle(actor, (int)(handle - actor->handle), pawli_handle_unref);
     return true;
+}
+
+static void start_release(struct call *call, struct sim_handle *handle)
+{
+    struct sim_world *w = handle->client->w;
+    const struct pawli_part *stored = handle->lock->parts[0]->stored;
+
+    /* Another actor with the same owner may join the hold before the release starts. */
+    call->hold_may_stay =
+        stored->hold.count > 1 || stored->detached || strstr(stored->owner.text, ":actor") == NULL;
+    call->state = sim_check_handle(w, handle);
+    handle->released = true;
+    if (can_block(w) && stresses(call->actor, 200000)) {
+        begin_blocking(call);
+        end_blocking(call, released, pawl_lock_release(handle->lock));
+    } else if (pawl_lock_release_async(handle->lock, released, call) != 0) {
+        sim_fail(w, "release was refused: %s", pawl_error_detail());
+    }
+    (void)sim_check_handle(w, handle);
 }
 
 static void release_one(struct sim_actor *actor)
@@ -513,22 +643,12 @@ static void release_one(struct sim_actor *actor)
     if (!w->fault_free && !w->healing && sim_chance(&actor->rng, w->plan.mutate_ppm / 10) &&
         detach_handle(actor, handle))
         return;
+    sim_check_releasing(w, handle);
     if (sim_chance(&actor->rng, 600000))
-        call = new_call(actor, handle->lock_number);
-    if (call != NULL) {
-        const struct pawli_part *stored = handle->lock->parts[0]->stored;
-
-        memcpy(call->hold_id, sim_hold_id(handle), sizeof call->hold_id);
-        /* Another actor with the same owner may join the hold before the release starts. */
-        call->hold_may_stay = stored->hold.count > 1 || stored->detached ||
-                              strstr(stored->owner.text, ":actor") == NULL;
-        call->token = handle->token;
-        (void)snprintf(call->owner, sizeof call->owner, "%s", pawl_lock_owner(handle->lock));
-        handle->released = true;
-        if (pawl_lock_release_async(handle->lock, released, call) != 0)
-            call->used = false;
-        (void)sim_check_handle(actor->client->w, handle);
-    }
+        call = new_call(actor, (struct sim_observer){ .hold = sim_hold_of(handle) });
+    if (call != NULL)
+        start_release(call, handle);
+    count_if(actor, call == NULL, SIM_DID_FREE);
     drop_handle(actor, (int)(handle - actor->handle), pawl_lock_free);
 }
 
@@ -546,13 +666,21 @@ static void end_work(struct sim_actor *actor)
 
 static void try_extend(struct sim_actor *actor)
 {
-    struct call *call = new_call(actor, actor->handle[0].lock_number);
     int64_t lease_ms = choose_lease_ms(actor);
+    const struct sim_handle *handle = choose_handle(actor);
+    struct call *call =
+        new_call(actor, (struct sim_observer){ .hold = sim_hold_of(handle), .lease_ms = lease_ms });
+    int rc;
 
     if (call == NULL)
         return;
-    if (pawl_lock_extend_async(choose_handle(actor)->lock, lease_ms, extended, call) != 0)
-        call->used = false;
+    call->extended = handle->lock;
+    if (can_block(actor->client->w) && stresses(actor, 200000)) {
+        begin_blocking(call);
+        end_blocking(call, extended, pawl_lock_extend(handle->lock, lease_ms));
+    } else if ((rc = pawl_lock_extend_async(handle->lock, lease_ms, extended, call)) != 0) {
+        extended(call, rc);
+    }
 }
 
 static void cancel_acquire(struct sim_actor *actor)
@@ -565,29 +693,14 @@ static void cancel_acquire(struct sim_actor *actor)
         call->canceled = true;
 }
 
-/* A synchronous call runs the world from its own stack, so only one can be in progress. It delays
- * the client's completions, which a run without faults does not allow. */
-static bool begin_blocking(struct sim_client *client)
+static void released_by_text(void *arg, int result)
 {
-    if (client->w->nested || client->w->fault_free)
-        return false;
-    client->w->nested = true;
-    return true;
-}
+    struct call *call = arg;
 
-static void end_blocking(struct sim_client *client, const char *what, int result)
-{
-    struct sim_world *w = client->w;
-
-    w->nested = false;
-    if (client->killed)
+    if (!complete_call(call, "release_detached", result))
         return;
-    if (client->disturbed_ns < w->now_ns)
-        client->disturbed_ns = w->now_ns;
-    sim_client_app_soon(client, SIM_US);
-    sim_log(w, what, client->number, result);
-    if (pawl_result_class(result) == PAWL_CLASS_USAGE)
-        sim_fail(w, "I7: %s returned %s", what, pawl_result_name(result));
+    sim_judge_release_by_text(&call->observer, result);
+    count_if(call->actor, result == 0, SIM_DID_RELEASE_BY_TEXT);
 }
 
 static void release_detached(struct sim_actor *actor)
@@ -595,13 +708,30 @@ static void release_detached(struct sim_actor *actor)
     struct sim_client *client = actor->client;
     struct sim_world *w = client->w;
     char text[PAWL_DETACHED_SIZE];
+    struct call *call;
 
-    if (w->detached[0] == '\0' || !begin_blocking(client))
+    if (w->detached[0] == '\0' || !can_block(w))
+        return;
+    call = new_call(actor, (struct sim_observer){ .hold = w->detached_hold });
+    if (call == NULL)
         return;
     memcpy(text, w->detached, sizeof text);
     if (sim_chance(&actor->rng, 700000)) /* otherwise it is repeated, which must be harmless */
         w->detached[0] = '\0';
-    end_blocking(client, "release_detached", pawl_release_detached(client->pawl, NULL, text));
+    sim_check_releasing_by_text(w, &w->detached_hold);
+    begin_blocking(call);
+    end_blocking(call, released_by_text, pawl_release_detached(client->pawl, NULL, text));
+}
+
+static void forced(void *arg, int result)
+{
+    struct call *call = arg;
+
+    if (!complete_call(call, "forced", result))
+        return;
+    sim_judge_force_release(&call->observer, result);
+    count_if(call->actor, result == 0,
+             call->observer.frees_now ? SIM_DID_FORCE_NOW : SIM_DID_REVOKE);
 }
 
 /* Inspects or force-releases a random lock. */
@@ -613,15 +743,16 @@ static void admin_call(struct sim_actor *actor)
     const char *name = sim_lock_name(lock);
     uint64_t token = sim_chance(&actor->rng, 500000) ? sim_check_token(w, lock) : 0;
     unsigned flags = sim_chance(&actor->rng, 500000) && !w->plan.failover ? PAWL_FORCE_NOW : 0u;
-    struct call *call;
+    struct sim_observer observer = { .hold = { .lock = lock, .token = token },
+                                     .frees_now = flags == PAWL_FORCE_NOW };
+    struct call *call = new_call(actor, observer);
 
-    if (!w->healing && sim_chance(&actor->rng, 300000) && begin_blocking(client)) {
-        int rc = pawl_force_release(client->pawl, name, token, flags);
-
-        /* Another client's key needs PAWL_FORCE_FOREIGN. */
-        end_blocking(client, "forced", rc == PAWL_EINVAL && sim_check_is_foreign(w, lock) ? 0 : rc);
-    } else if ((call = new_call(actor, lock)) != NULL &&
-               pawl_inspect_async(client->pawl, name, inspected, call) < 0) {
+    if (call == NULL)
+        return;
+    if (!w->healing && sim_chance(&actor->rng, 300000) && can_block(w)) {
+        begin_blocking(call);
+        end_blocking(call, forced, pawl_force_release(client->pawl, name, token, flags));
+    } else if (pawl_inspect_async(client->pawl, name, inspected, call) < 0) {
         sim_fail(w, "inspect failed: %s", pawl_error_detail());
     }
 }
@@ -689,7 +820,7 @@ static void act(struct sim_world *w, void *arg, int64_t number)
             release_detached(actor);
         if (w->healing || client->killed)
             break;
-        if (sim_chance(&actor->rng, 50000))
+        if (sim_chance(&actor->rng, 50000) || stresses(actor, 200000))
             admin_call(actor);
         choose_owner(actor);
         actor->state = ACQUIRING;

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #include "engine/handle.h"
+#include "platform/libc.h"
 #include "quorum.h"
 
 struct sim_check *sim_check_new(struct sim_world *w)
@@ -21,13 +22,14 @@ struct sim_check *sim_check_new(struct sim_world *w)
     pawli_list_init(&check->handles);
     for (int i = 0; i < SIM_LOCKS_MAX; i++) {
         check->lock[i].key = fr_text(sim_lock_name(i));
+        pawli_list_init(&check->lock[i].observers);
         sim_queue_init(&check->lock[i]);
     }
     for (int i = 0; i < w->plan.n_faults; i++)
         if (w->plan.fault[i].kind == SIM_REPLAY || w->plan.fault[i].kind == SIM_DUPLICATE)
             check->keeps_frames = true;
     w->server.watch = sim_watch;
-    w->server.before = sim_queue_before;
+    w->server.before = sim_before;
     w->server.watch_arg = check;
     return check;
 }
@@ -43,6 +45,7 @@ void sim_check_free(struct sim_check *check)
     }
     for (int i = 0; i < FRAMES_MAX; i++)
         free(check->frame[i].data);
+    free(check->observed.holder);
     free(check);
 }
 
@@ -156,6 +159,8 @@ uint64_t sim_check_token(const struct sim_world *w, int lock)
 {
     const struct sim_record *record = &w->check->lock[lock].record;
 
+    if (w->plan.failover)
+        return w->check->lock[lock].max_token_by_mode[PAWL_MODE_EXCLUSIVE];
     return record->n_holders == 0 ? 0 : record->holder[record->n_holders / 2].token;
 }
 
@@ -166,7 +171,37 @@ const char *sim_hold_id(const struct sim_handle *handle)
     return handle->lock->parts[0]->stored->hold.id;
 }
 
-static bool is_nested(const struct sim_handle *handle)
+struct sim_hold sim_hold_of(const struct sim_handle *handle)
+{
+    struct sim_hold hold = { .lock = handle->lock_number,
+                             .token = handle->token,
+                             .min_hold_ms = handle->min_hold_ms };
+    int64_t held_ns = sim_boot_ns(handle->client) - handle->lock->parts[0]->lease->granted_ns;
+    int64_t drift_ns = hold.min_hold_ms * SIM_US;
+
+    hold.min_hold_end_ns =
+        handle->client->w->now_ns - held_ns + hold.min_hold_ms * SIM_MS - drift_ns;
+    memcpy(hold.id, sim_hold_id(handle), sizeof hold.id);
+    (void)snprintf(hold.owner, sizeof hold.owner, "%s", pawl_lock_owner(handle->lock));
+    return hold;
+}
+
+int64_t sim_remaining_ms(const struct sim_handle *handle)
+{
+    struct sim_world *w = handle->client->w;
+    struct sim_client *before = w->current;
+    bool was_checking = w->checking;
+    int64_t ms;
+
+    w->current = handle->client;
+    w->checking = true;
+    ms = pawl_lock_remaining_ms(handle->lock);
+    w->checking = was_checking;
+    w->current = before;
+    return ms;
+}
+
+bool sim_is_nested(const struct sim_handle *handle)
 {
     return handle->lock->parts[0]->stored != handle->lock->parts[0];
 }
@@ -188,7 +223,7 @@ void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t s
     if (!known)
         sim_fail(w, "I7: acquire reported a grant that the store never made (token %llu, id %.4s)",
                  (unsigned long long)handle->token, sim_hold_id(handle));
-    else if (grant->end_ns < started_ns && !(is_nested(handle) && grant->void_ns != 0))
+    else if (grant->end_ns < started_ns && !(sim_is_nested(handle) && grant->void_ns != 0))
         sim_fail(w, "I7: acquire reported a grant that ended before the call");
     pawli_list_append(&w->check->handles, &handle->link);
 }
@@ -282,10 +317,11 @@ void sim_check_claim(struct sim_world *w, const struct sim_handle *handle)
     const struct sim_grant *grant =
         sim_grant_find(&w->check->lock[handle->lock_number], handle->token, NULL);
     /* A re-entry inside the client cannot know that the store has lost the lock. */
-    bool is_stale = is_nested(handle) && grant != NULL && grant->void_ns != 0;
+    bool is_stale = sim_is_nested(handle) && grant != NULL && grant->void_ns != 0;
 
     if (handle->lock->parts[0]->hold.mode != PAWL_MODE_EXCLUSIVE)
         return;
+    w->coverage.workloads[SIM_DID_CLAIM]++;
     sim_log(w, "claim", handle->lock_number, handle->token >= resource->token);
     if (handle->token > resource->token)
         *resource = (struct sim_resource){ .token = handle->token, .claimed_ns = w->now_ns };
@@ -356,18 +392,30 @@ void sim_check_event(struct sim_world *w, struct sim_handle *handle, enum pawl_e
     }
 }
 
-void sim_check_detaching(struct sim_world *w, const struct sim_handle *handle)
+void sim_check_detached(struct sim_world *w, const struct sim_handle *handle, int64_t until_ns)
 {
     struct sim_promise *promise = &w->check->lock[handle->lock_number].detached;
-    int64_t from_ns = sim_boot_ns(handle->client); /* the next call may be preempted */
-    int64_t remaining_ms = pawl_lock_remaining_ms(handle->lock);
 
-    promise->until_ns = remaining_ms > 0
-                            ? sim_clock_when(&handle->client->boot, from_ns + remaining_ms * SIM_MS)
-                            : 0;
+    promise->until_ns = until_ns;
+    promise->mode = handle->lock->parts[0]->hold.mode;
     promise->token = handle->token;
     memcpy(promise->hold_id, sim_hold_id(handle), sizeof promise->hold_id);
     (void)snprintf(promise->owner, sizeof promise->owner, "%s", pawl_lock_owner(handle->lock));
+}
+
+void sim_check_releasing_by_text(struct sim_world *w, const struct sim_hold *hold)
+{
+    struct sim_promise *promise = &w->check->lock[hold->lock].detached;
+
+    if (strcmp(promise->hold_id, hold->id) == 0)
+        promise->until_ns = 0;
+}
+
+void sim_check_releasing(struct sim_world *w, const struct sim_handle *handle)
+{
+    FOR_EACH (struct sim_handle, other, &w->check->handles, link)
+        if (other->lock->parts[0]->lease == handle->lock->parts[0]->lease)
+            other->min_hold_ms = MAX(other->min_hold_ms, handle->min_hold_ms);
 }
 
 /* The release of another handle must not end the lock before a detached handle's deadline. */

@@ -10,6 +10,7 @@
 #include <string.h>
 
 #include "backend/redis/protocol/script_texts.h"
+#include "check_results.h"
 #include "core/validity.h"
 
 /* ---- reading the store ---- */
@@ -28,7 +29,7 @@ static struct sim_snap *add_holder(struct sim_record *record, int64_t expire_ms)
 }
 
 /* Reads a holder of a group record. The format is in docs/protocol.md. */
-static void read_group_holder(struct sim_world *w, const struct fr_entry *entry,
+static void read_group_holder(struct sim_world *w, int64_t now_ms, const struct fr_entry *entry,
                               const struct fr_pair *pair, struct sim_record *record)
 {
     enum { TOKEN, GRANTED, LIFETIME, EXPIRES, LEASE, LONGEST_LEASE, MIN_HOLD, REVOKED, N_NUMBERS };
@@ -47,13 +48,14 @@ static void read_group_holder(struct sim_world *w, const struct fr_entry *entry,
         sim_fail(w, "field %s of a group is not a holder", pair->field.data);
         return;
     }
-    if (number[EXPIRES] < fr_now_ms(&w->server.db))
+    if (number[EXPIRES] < now_ms)
         return;
     if (number[EXPIRES] > entry->expire_ms)
         sim_fail(w, "a group expires before one of its holders");
     snap = add_holder(record, number[EXPIRES]);
     snap->token = (uint64_t)number[TOKEN];
     snap->granted_ms = number[GRANTED];
+    snap->lifetime_ms = number[LIFETIME];
     snap->revoked = number[REVOKED] != 0;
     (void)snprintf(snap->owner, sizeof snap->owner, "%s", owner + 1);
     for (text++; *text != '\n' && snap->n_ids < IDS_MAX; text++) {
@@ -76,7 +78,7 @@ static int compare_tokens(const void *a, const void *b)
     return (x->token > y->token) - (x->token < y->token);
 }
 
-static void read_group(struct sim_world *w, const struct fr_entry *entry,
+static void read_group(struct sim_world *w, int64_t now_ms, const struct fr_entry *entry,
                        const struct fr_pair *header, struct sim_record *record)
 {
     size_t n_stored = 0;
@@ -85,7 +87,7 @@ static void read_group(struct sim_world *w, const struct fr_entry *entry,
     record->limit = (int)strtol(header->value.data + 2, NULL, 10);
     for (size_t i = 0; i < entry->n; i++) {
         if (&entry->pair[i] != header && entry->pair[i].field.data[0] == '@') {
-            read_group_holder(w, entry, &entry->pair[i], record);
+            read_group_holder(w, now_ms, entry, &entry->pair[i], record);
             n_stored++;
         }
     }
@@ -115,12 +117,15 @@ static void read_plain(struct sim_world *w, const struct fr_entry *entry, struct
                    count->field.data);
     memcpy(snap->id[snap->n_ids++], grant->field.data + 1, 33);
     snap->granted_ms = strtoll(grant->value.data, &rest, 10) / 1000;
-    snap->token = strtoull(rest, NULL, 10);
+    snap->token = strtoull(rest, &rest, 10);
+    (void)strtoll(rest, &rest, 10); /* the lease */
+    snap->lifetime_ms = strtoll(rest, NULL, 10);
 }
 
-static void read_lock(struct sim_world *w, struct sim_lock_state *lock, struct sim_record *record)
+void sim_record_read(struct sim_world *w, const struct fr_db *db, const struct sim_lock_state *lock,
+                     struct sim_record *record)
 {
-    const struct fr_entry *entry = fr_peek(&w->server.db, &lock->key);
+    const struct fr_entry *entry = fr_peek(db, &lock->key);
 
     *record = (struct sim_record){ .holder = record->holder, .capacity = record->capacity };
     if (entry == NULL || entry->type != FR_HASH)
@@ -129,7 +134,7 @@ static void read_lock(struct sim_world *w, struct sim_lock_state *lock, struct s
         sim_fail(w, "a lock without an expiry");
     for (size_t i = 0; i < entry->n; i++) {
         if (fr_is(&entry->pair[i].field, "@t") && entry->pair[i].value.data[0] == 'm') {
-            read_group(w, entry, &entry->pair[i], record);
+            read_group(w, fr_now_ms(db), entry, &entry->pair[i], record);
             return;
         }
     }
@@ -146,7 +151,7 @@ const struct sim_snap *sim_holder(const struct sim_record *record, uint64_t toke
     return &absent;
 }
 
-static bool has_id(const struct sim_snap *snap, const char *id)
+bool sim_has_id(const struct sim_snap *snap, const char *id)
 {
     for (int i = 0; i < snap->n_ids; i++)
         if (memcmp(snap->id[i], id, 32) == 0)
@@ -308,7 +313,7 @@ static void check_ended(struct sim_world *w, struct sim_lock_state *lock,
     struct sim_grant *grant = sim_grant_find(lock, was->token, was->owner);
 
     for (int i = 0; i < was->n_ids; i++)
-        if ((other || !has_id(now, was->id[i])) && !expired && !may_end(cmd, was->id[i]))
+        if ((other || !sim_has_id(now, was->id[i])) && !expired && !may_end(cmd, was->id[i]))
             sim_fail(w, "a live hold vanished without its release (script '%s')", cmd->script);
     if (!expired && grant != NULL)
         check_min_hold(w, grant, was, now, cmd);
@@ -349,7 +354,7 @@ static void check_ids(struct sim_check *check, const struct sim_snap *was, struc
 
         for (int k = 0; k < grant->n_ids && !known; k++)
             known = strcmp(grant->id[k], now->id[i]) == 0;
-        if (known && has_id(was, now->id[i]))
+        if (known && sim_has_id(was, now->id[i]))
             continue;
         if (!known && !grants(cmd))
             sim_fail(w, "script '%s' granted to an id", cmd->script);
@@ -421,7 +426,7 @@ static const struct sim_grant *newest_of(const struct sim_lock_state *lock)
 static bool knows_ids(const struct sim_grant *grant, const struct sim_snap *now)
 {
     for (int k = 0; k < grant->n_ids; k++)
-        if (has_id(now, grant->id[k]))
+        if (sim_has_id(now, grant->id[k]))
             return true;
     return false;
 }
@@ -480,7 +485,7 @@ static void check_lock(struct sim_check *check, struct sim_lock_state *lock,
 
     lock->previous = lock->record;
     lock->record = spare;
-    read_lock(check->w, lock, &lock->record);
+    sim_record_read(check->w, &check->w->server.db, lock, &lock->record);
     if (sim_failed(check->w))
         return;
     for (size_t i = 0; i < lock->previous.n_holders; i++) {
@@ -548,6 +553,17 @@ static void print_hold_ids(const struct fr_bytes *argv, size_t argc)
     }
 }
 
+void sim_before(void *arg, const struct fr_bytes *argv, size_t argc)
+{
+    struct sim_check *check = arg;
+    const char *script = script_of(argv, argc);
+
+    if (check->w->plan.n_nodes == 0)
+        sim_queue_before(check, argv, argc);
+    if (strstr(script, "release") != NULL || strcmp(script, "force") == 0)
+        sim_observers_update(check->w);
+}
+
 void sim_watch(void *arg, const struct fr_bytes *argv, size_t argc)
 {
     struct sim_check *check = arg;
@@ -565,6 +581,8 @@ void sim_watch(void *arg, const struct fr_bytes *argv, size_t argc)
     sim_log(check->w, cmd.script[0] == '\0' ? "command" : cmd.script, (int64_t)argc, 0);
     if (check->w->verbose && cmd.script[0] != '\0')
         print_hold_ids(argv, argc);
+    if (cmd.script[0] != '\0')
+        sim_observers_update(check->w);
     if (check->w->plan.failover)
         return;
     for (int i = 0; i < check->w->plan.n_locks; i++)

@@ -34,6 +34,7 @@ struct sim_snap {
     char owner[TEXT_MAX];
     int n_ids;
     int64_t granted_ms;
+    int64_t lifetime_ms; /* the maximum hold time and the grace period, or 0 */
     int64_t expire_ms;
     char id[IDS_MAX][33];
 };
@@ -67,8 +68,9 @@ struct sim_resource {
     int64_t claimed_ns;
 };
 
-/* The deadline of a handle that was detached without text, in true time. */
+/* The deadline of a handle that was detached, in true time. */
 struct sim_promise {
+    enum pawl_mode mode;
     uint64_t token;
     int64_t until_ns;
     /* A token can repeat after data loss and a clock step, even for the same owner. */
@@ -92,6 +94,7 @@ struct sim_lock_state {
     uint64_t max_token_by_mode[PAWL_MODE_SEMAPHORE + 1]; /* in failover runs */
     struct sim_resource resource;
     struct sim_promise detached; /* the last one */
+    struct pawli_list observers; /* of the pending calls; see check_results.h */
     bool persisted;
     bool foreign;
 };
@@ -100,6 +103,7 @@ struct sim_check {
     struct sim_world *w;
     struct sim_lock_state lock[SIM_LOCKS_MAX];
     struct pawli_list handles;
+    struct sim_record observed;      /* the lock that was last read for the observers */
     struct fr_out frame[FRAMES_MAX]; /* old requests, for replay */
     uint64_t n_frames;
     bool keeps_frames;
@@ -123,6 +127,10 @@ struct sim_grant *sim_grant_of(struct sim_lock_state *lock, uint64_t token, cons
 void sim_grant_void(struct sim_world *w, const struct sim_snap *snap, struct sim_grant *grant);
 /* The holder with @token. If there is none, the result is not live. */
 const struct sim_snap *sim_holder(const struct sim_record *record, uint64_t token);
+bool sim_has_id(const struct sim_snap *snap, const char *id);
+/* Replaces the contents of @record with the present state of @lock in @db. */
+void sim_record_read(struct sim_world *w, const struct fr_db *db, const struct sim_lock_state *lock,
+                     struct sim_record *record);
 
 /* The arguments of acquire.lua and release.lua, and the fields of each. */
 enum { ARG_REQUEST, ARG_HOLD };
@@ -147,6 +155,8 @@ void sim_queue_before(void *arg, const struct fr_bytes *argv, size_t argc);
 /* Checks that the grant to @id respected the queue order. */
 void sim_queue_granted(struct sim_check *check, const struct sim_lock_state *lock, const char *id);
 
+/* Records what a command is about to change. */
+void sim_before(void *arg, const struct fr_bytes *argv, size_t argc);
 /* Checks the changes that a command made to the store. */
 void sim_watch(void *arg, const struct fr_bytes *argv, size_t argc);
 

@@ -51,18 +51,6 @@ void sim_failover(struct sim_world *w, const struct sim_fault *fault)
     sim_at(w, w->now_ns + fault->for_ns, promote, NULL, fault->amount * w->plan.lease_ms / 2000);
 }
 
-/* Reads the clock of the handle's own client. */
-static int64_t remaining_ms(struct sim_world *w, const struct sim_handle *handle)
-{
-    struct sim_client *before = w->current;
-    int64_t ms;
-
-    w->current = handle->client;
-    ms = pawl_lock_remaining_ms(handle->lock);
-    w->current = before;
-    return ms;
-}
-
 /* Counts the distinct tokens whose handles report that they hold @lock, up to @max. */
 static int count_held_tokens(struct sim_world *w, int lock, int max)
 {
@@ -77,7 +65,7 @@ static int count_held_tokens(struct sim_world *w, int lock, int max)
             const struct sim_handle *handle = PAWLI_CONTAINER(link, struct sim_handle, link);
 
             if (handle->lock_number == lock && handle->token > last && handle->token < next &&
-                !sim_stopped(handle->client) && remaining_ms(w, handle) > 0)
+                !sim_stopped(handle->client) && sim_remaining_ms(handle) > 0)
                 next = handle->token;
         }
         if (next == UINT64_MAX)
@@ -87,16 +75,26 @@ static int count_held_tokens(struct sim_world *w, int lock, int max)
     return count;
 }
 
+static bool conflict(enum pawl_mode a, enum pawl_mode b)
+{
+    return a != b || a == PAWL_MODE_EXCLUSIVE;
+}
+
 void sim_failover_check_held(struct sim_world *w, const struct sim_handle *handle)
 {
     const struct pawli_hold *hold = &handle->lock->parts[0]->hold;
     uint64_t *max_token = w->check->lock[handle->lock_number].max_token_by_mode;
+    const struct sim_promise *detached = &w->check->lock[handle->lock_number].detached;
 
     for (enum pawl_mode mode = PAWL_MODE_EXCLUSIVE; mode <= PAWL_MODE_SEMAPHORE; mode++)
-        if ((mode != hold->mode || mode == PAWL_MODE_EXCLUSIVE) && handle->token < max_token[mode])
+        if (conflict(mode, hold->mode) && handle->token < max_token[mode])
             sim_fail(w, "double grant: client %d holds token %llu after %llu was granted",
                      handle->client->number, (unsigned long long)handle->token,
                      (unsigned long long)max_token[mode]);
+    if (w->now_ns < detached->until_ns && handle->token > detached->token &&
+        conflict(detached->mode, hold->mode))
+        sim_fail(w, "double grant: client %d holds the lock before a detached handle's deadline",
+                 handle->client->number);
     if (hold->limit > 0 && count_held_tokens(w, handle->lock_number, hold->limit + 1) > hold->limit)
         sim_fail(w, "double grant: more than %d holders of a semaphore", hold->limit);
     if (handle->token > max_token[hold->mode])

@@ -205,6 +205,7 @@ static void inject(struct sim_world *w, void *arg, int64_t number)
     if (w->healing)
         return;
     sim_log(w, sim_fault_name(fault->kind), fault->client, fault->for_ns);
+    w->coverage.faults[fault->kind]++;
     if (w->plan.store == SIM_CLUSTER && sim_cluster_inject(w, fault))
         return;
     if (w->plan.store == SIM_SENTINEL && sim_sentinel_inject(w, fault))
@@ -230,6 +231,40 @@ void sim_faults_start(struct sim_world *w)
     }
     if (w->plan.preempt > 0 || w->plan.failover)
         w->fault_free = false;
+}
+
+void sim_fault_aim(struct sim_client *client, int lock)
+{
+    struct sim_world *w = client->w;
+    int64_t index = sim_below(&w->net_rng, w->plan.n_faults);
+    struct sim_fault *fault;
+
+    if (w->n_aimed == SIM_FAULTS_MAX || (w->plan.mask >> index & 1) != 0)
+        return;
+    w->coverage.workloads[SIM_DID_AIM]++;
+    fault = &w->aimed[w->n_aimed++];
+    *fault = w->plan.fault[index];
+    fault->client = client->number;
+    fault->lock = lock;
+    fault->at_ns = w->now_ns + sim_below(&w->net_rng, 2 * w->plan.latency_ns);
+    sim_at(w, fault->at_ns, inject, fault, 0);
+}
+
+void sim_fault_break_links(struct sim_client *client)
+{
+    struct sim_world *w = client->w;
+    struct sim_fault partition = { .kind = SIM_PARTITION, .client = client->number };
+    struct sim_fault cut = { .kind = SIM_CUT, .client = client->number };
+
+    sim_log(w, "links break", client->number, 0);
+    if (w->plan.store == SIM_REDLOCK) {
+        partition.at_ns = sim_below(&w->net_rng, w->plan.n_nodes); /* selects the nodes */
+        partition.for_ns = w->plan.lease_ms * SIM_MS / 2;
+        partition.amount = sim_between(&w->net_rng, 1, 3);
+        (void)sim_quorum_inject(w, &partition);
+    }
+    cut.amount = sim_below(&w->net_rng, w->plan.store == SIM_REDLOCK ? 400 * w->plan.n_nodes : 500);
+    on_client(w, &cut);
 }
 
 void sim_faults_heal(struct sim_world *w)

@@ -53,6 +53,7 @@ static void add(struct total *total, const struct sim_result *one)
     total->sum.n_lost += one->n_lost;
     total->sum.n_unknown += one->n_unknown;
     total->sum.n_served += one->n_served;
+    sim_coverage_add(&total->sum.coverage, &one->coverage);
 }
 
 /* ---- shrinking ---- */
@@ -198,6 +199,7 @@ static int run_many(const struct options *options, struct fr_lua *lua)
     double from = now_s();
     double took = 0;
     int64_t i = 0;
+    unsigned n_gaps = 0;
 
     while (i < options->seeds && total.n_failed < (uint64_t)options->stop &&
            (options->seconds == 0 || took < (double)options->seconds)) {
@@ -216,10 +218,12 @@ static int run_many(const struct options *options, struct fr_lua *lua)
            (unsigned long long)total.sum.n_handoffs, (unsigned long long)total.sum.n_checks,
            (unsigned long long)total.sum.n_lost, (unsigned long long)total.sum.n_unknown,
            (unsigned long long)total.sum.n_orphans);
+    if (total.n_seeds >= SIM_COVERAGE_SEEDS)
+        n_gaps = sim_coverage_report_gaps(&total.sum.coverage, options->store, options->failover);
     printf("%llu passed, %llu failed, 0 skipped\n",
            (unsigned long long)(total.n_seeds - total.n_failed),
-           (unsigned long long)total.n_failed);
-    return total.n_failed == 0 ? 0 : 1;
+           (unsigned long long)total.n_failed + n_gaps);
+    return total.n_failed + n_gaps == 0 ? 0 : 1;
 }
 
 static int run_seed(const struct options *options, struct fr_lua *lua)

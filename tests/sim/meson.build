@@ -14,12 +14,12 @@ fake_redis = static_library('fake_redis',
   dependencies: [lua_dep, crypto_dep, m_dep])
 
 sim_world = files(
-  'actor.c', 'check_queue.c', 'check_store.c', 'check_events.c', 'client.c',
-  'cluster.c', 'faults.c',
+  'actor.c', 'check_queue.c', 'check_store.c', 'check_events.c', 'check_results.c',
+  'client.c', 'cluster.c', 'faults.c',
   'failover.c', 'net.c', 'plan.c', 'quorum.c', 'run.c',
   'sentinel.c', 'server.c', 'platform.c', 'world.c')
 
-sim = executable('sim', 'main.c', sim_world,
+sim = executable('sim', 'main.c', 'coverage.c', sim_world,
   link_with: fake_redis,
   dependencies: [libpawl_internal_dep, lua_dep])
 

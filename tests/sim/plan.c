@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "platform/libc.h"
 #include "sim.h"
 
 static const char *const names[SIM_N_FAULTS] = {
@@ -103,6 +104,24 @@ static void add_crowd(struct sim_plan *plan, struct sim_rng *rng)
     plan->crowd_wait_ms = plan->lease_ms * sim_between(rng, 1, 4);
 }
 
+/* Two of five seeds stress the calls. Their plans also get each kind of fault in turn, so that a
+ * range of SIM_COVERAGE_SEEDS seeds does not depend on luck for the rare kinds. */
+static void stress_calls(struct sim_plan *plan, struct sim_rng *rng)
+{
+    /* The modes replace the first two faults, whatever their kind. */
+    enum { KEPT = 2 };
+    uint64_t turn = plan->seed / 5 * 2 + plan->seed % 5;
+
+    _Static_assert(SIM_COVERAGE_SEEDS / 5 * 2 >= SIM_FAILOVER, "each kind needs a turn");
+    plan->stresses_calls = true;
+    plan->min_hold_ppm = 500000;
+    for (int i = MIN(plan->n_faults, KEPT); i <= KEPT; i++) {
+        plan->fault[i].kind = (enum sim_fault_kind)(turn % SIM_FAILOVER);
+        fill(plan, rng, &plan->fault[i]);
+    }
+    plan->n_faults = MAX(plan->n_faults, KEPT + 1);
+}
+
 void sim_plan_make(struct sim_plan *plan, uint64_t seed)
 {
     static const int64_t leases[] = { 100, 150, 200, 300, 500, 1000, 2000, 3000 };
@@ -145,6 +164,8 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed)
         plan->min_hold_ppm = sim_chance(&rng, 500000) ? 300000 : 0;
         plan->lockstep = sim_chance(&rng, 300000);
     }
+    if (seed % 5 < 2)
+        stress_calls(plan, &rng);
     if (plan->n_faults == 0) { /* keep fault-free runs fast enough that no lease expires */
         plan->preempt = 0;
         if (plan->latency_ns > plan->lease_ms * SIM_MS / 200)

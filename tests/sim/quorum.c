@@ -65,6 +65,7 @@ void sim_quorum_start(struct sim_world *w, struct fr_lua *lua)
         fr_server_reset(&node->server);
         node->server.run_id = i;
         node->server.lua = lua;
+        node->server.before = sim_before;
         node->server.watch = sim_watch;
         node->server.watch_arg = w->check;
         node->clock.base_ns += sim_below(&w->net_rng, skew_ns);
@@ -94,9 +95,18 @@ static struct fr_db *current_db(const struct sim_world *w, struct sim_node *node
     return &node->server.db;
 }
 
+const struct fr_db *sim_server_db(struct sim_world *w, int index)
+{
+    if (w->plan.n_nodes > 0)
+        return current_db(w, &nodes[index]);
+    w->server.db.now_us = sim_server_us(w);
+    return &w->server.db;
+}
+
 void sim_node_serve(struct sim_world *w, struct sim_node *node, struct fr_conn *conn)
 {
     (void)current_db(w, node);
+    w->serving = (int)(node - nodes);
     while (fr_execute_one(&node->server, conn))
         w->n_served++;
     sim_conns_send(w);

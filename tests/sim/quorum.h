@@ -22,6 +22,8 @@ void sim_plan_add_replicas(struct sim_plan *plan, enum sim_store store);
 void sim_quorum_start(struct sim_world *w, struct fr_lua *lua);
 void sim_quorum_url(const struct sim_world *w, char *url, size_t size);
 struct sim_node *sim_node_at_port(int port);
+/* Returns the data of node @index, or that of the single server if the run has no nodes. */
+const struct fr_db *sim_server_db(struct sim_world *w, int index);
 /* Executes the complete commands of a connection. */
 void sim_node_serve(struct sim_world *w, struct sim_node *node, struct fr_conn *conn);
 /* Returns false if the fault does not concern the nodes. */

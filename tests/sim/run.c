@@ -189,6 +189,7 @@ void sim_run(const struct sim_plan *plan, struct fr_lua *lua, bool verbose,
     ret_result->n_lost = w->n_lost;
     ret_result->n_unknown = w->n_unknown;
     ret_result->n_served = w->n_served;
+    ret_result->coverage = w->coverage;
     share_scripts(w, true);
     tear_down(w);
     sim = NULL;

@@ -103,6 +103,7 @@ struct sim_plan {
     int64_t semaphore_ppm;  /* an acquire requests a permit */
     int64_t min_hold_ppm;   /* an acquire has a minimum hold time */
     bool lockstep;          /* actors act at the same instants, so that requests form batches */
+    bool stresses_calls;    /* faults are aimed at calls, and some extends and releases block */
     int64_t crowd_wait_ms;  /* if not 0, a lock is overloaded, and most callers wait this long */
     void (*drive)(struct sim_world *w); /* optional: runs a workload of its own first */
     int n_faults;
@@ -115,6 +116,52 @@ void sim_plan_make(struct sim_plan *plan, uint64_t seed);
 void sim_plan_add_failovers(struct sim_plan *plan, bool protect);
 void sim_plan_print(const struct sim_plan *plan);
 const char *sim_fault_name(enum sim_fault_kind kind);
+
+/* ---- coverage ---- */
+
+/* A call counts only if it had the intended result. coverage.c describes each value. */
+enum sim_workload {
+    SIM_DID_EXCLUSIVE,
+    SIM_DID_SHARED,
+    SIM_DID_SEMAPHORE,
+    SIM_DID_FIXED_LEASE,
+    SIM_DID_SHARED_OWNER,
+    SIM_DID_LOCAL_REENTRY,
+    SIM_DID_STORED_REENTRY,
+    SIM_DID_BUSY_TRY,
+    SIM_DID_TIME_OUT,
+    SIM_DID_CANCEL,
+    SIM_DID_CROWD,
+    SIM_DID_CLAIM,
+    SIM_DID_EXTEND,
+    SIM_DID_BLOCKING_EXTEND,
+    SIM_DID_RELEASE,
+    SIM_DID_BLOCKING_RELEASE,
+    SIM_DID_MIN_HOLD,
+    SIM_DID_FREE,
+    SIM_DID_DETACH,
+    SIM_DID_DETACH_WITH_TEXT,
+    SIM_DID_RELEASE_BY_TEXT,
+    SIM_DID_REVOKE,
+    SIM_DID_FORCE_NOW,
+    SIM_DID_INSPECT,
+    SIM_DID_AIM,
+    SIM_N_WORKLOADS
+};
+
+/* The plans of this many consecutive seeds contain every kind of fault. */
+#define SIM_COVERAGE_SEEDS 70
+
+/* How often each workload and fault has occurred. */
+struct sim_coverage {
+    uint64_t workloads[SIM_N_WORKLOADS];
+    uint64_t faults[SIM_N_FAULTS];
+};
+
+void sim_coverage_add(struct sim_coverage *sum, const struct sim_coverage *run);
+/* Prints a line for all that the mode supports but @sum lacks. Returns the number of lines. */
+unsigned sim_coverage_report_gaps(const struct sim_coverage *sum, enum sim_store store,
+                                  bool failover);
 
 /* ---- the world ---- */
 
@@ -169,6 +216,16 @@ struct sim_client {
     struct sim_actor *actor[SIM_ACTORS_MAX];
 };
 
+/* What a call applies to. Members that the call does not determine are empty or 0. */
+struct sim_hold {
+    int lock;
+    char owner[PAWL_OWNER_TEXT_MAX + 1];
+    char id[33];
+    uint64_t token;
+    int64_t min_hold_ms;
+    int64_t min_hold_end_ns; /* in true time, as the holder's client counts it */
+};
+
 struct sim_world {
     struct sim_plan plan;
     int64_t now_ns;
@@ -188,7 +245,10 @@ struct sim_world {
     struct sim_client client[SIM_CLIENTS_MAX];
     struct sim_client *current; /* the client whose code is executing */
     struct sim_conn *conns;
-    char detached[PAWL_DETACHED_SIZE]; /* a hold that any actor may release; "": none */
+    char detached[PAWL_DETACHED_SIZE];      /* a hold that any actor may release; "": none */
+    struct sim_hold detached_hold;          /* what that text stands for */
+    struct sim_fault aimed[SIM_FAULTS_MAX]; /* copies of the plan's faults; see sim_fault_aim() */
+    int n_aimed;
     int last_fd;
     int64_t delay_until_ns;     /* end of SIM_DELAY */
     int64_t duplicate_until_ns; /* end of SIM_DUPLICATE */
@@ -203,8 +263,10 @@ struct sim_world {
     int64_t server_max_us; /* highest clock reading so far */
     bool data_lost;
     uint64_t n_served;
+    int serving; /* the node that is executing a command; 0 for the single server */
 
     struct sim_check *check;
+    struct sim_coverage coverage;
     char failure[400]; /* the first violation, or "" */
     uint64_t n_grants;
     uint64_t n_checks;
@@ -241,6 +303,7 @@ struct sim_result {
     uint64_t n_lost;
     uint64_t n_unknown;
     uint64_t n_served;
+    struct sim_coverage coverage;
 };
 
 /* Run one plan to its end. @lua is shared between runs. */
@@ -296,6 +359,10 @@ void sim_conns_break(struct sim_world *w, const struct sim_node *node);
 /* ---- faults ---- */
 
 void sim_faults_start(struct sim_world *w);
+/* A call is too short for the plan's faults to hit it often. These functions disturb the call that
+ * @client is about to make: the first repeats one of the plan's faults, the second breaks links. */
+void sim_fault_aim(struct sim_client *client, int lock);
+void sim_fault_break_links(struct sim_client *client);
 void sim_failover(struct sim_world *w, const struct sim_fault *fault);
 /* Replaces the keys of @to. */
 void sim_copy_db(struct fr_db *to, const struct fr_db *from);
