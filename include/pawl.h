@@ -814,16 +814,20 @@ pawl_fd pawl_lock_fd(struct pawl_lock *lock);
 /**
  * Make the lock last at least lease_ms from now.
  *
- * The call never moves the expiry earlier, and never extends the lock past the maximum hold time
- * and its grace period. The URL's recovery_period limits lease_ms as it does for an acquire. After
- * an error the previous deadline is still valid.
+ * The call never moves the expiry earlier. The holder still loses the lock after the maximum hold
+ * time and its grace period. If its process dies first, a store other than Redis can keep the lock
+ * for all of lease_ms. The URL's recovery_period limits lease_ms as it does for an acquire.
+ *
+ * The call ends with pawl_lock_check(), and returns that result unless it is PAWL_OK. So after a
+ * store error, the lock is still held until its previous deadline.
  *
  * @param lease_ms PAWL_LEASE_MIN_MS to PAWL_LEASE_MAX_MS; 0 for the client's default. Later
  *                 renewals use it.
- * @retval PAWL_OK       The lease was extended.
- * @retval PAWL_EXPIRING The maximum hold time is reached.
- * @retval PAWL_ENOTHELD This handle was released.
- * @retval PAWL_ELOST_*  The lock is lost.
+ * @retval PAWL_OK           The lease was extended, and the lock is held.
+ * @retval PAWL_EXPIRING     The maximum hold time is reached.
+ * @retval PAWL_EUNCONFIRMED The lock may have ended early; see pawl_lock_check().
+ * @retval PAWL_ENOTHELD     This handle was released, before or during the call.
+ * @retval PAWL_ELOST_*      The lock was lost, before or during the call.
  * @note Thread-safe.
  */
 int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
@@ -930,8 +934,8 @@ int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg);
 /**
  * Start pawl_lock_extend() without blocking.
  *
- * @param lock May be freed as soon as the call returns.
- * @param cb   Receives the result.
+ * @param lock May be freed as soon as the call returns. cb then receives PAWL_ENOTHELD.
+ * @param cb   Receives the result, which describes the lock at the time when cb runs.
  * @return PAWL_OK if the request has started. Otherwise an error, or the result of
  *         pawl_lock_check() for a lock that is lost, released or expiring.
  * @note Thread-safe.

@@ -232,9 +232,10 @@ static void deliver_result(struct pawli_operation *op)
 }
 
 /* Starts an operation whose callback takes only the result. cb may be NULL. */
-static void post_operation(struct pawli_operation *op, pawl_done_cb cb, void *arg)
+static void post_operation(struct pawli_operation *op, void (*deliver)(struct pawli_operation *op),
+                           pawl_done_cb cb, void *arg)
 {
-    op->deliver = cb != NULL ? deliver_result : NULL;
+    op->deliver = cb != NULL ? deliver : NULL;
     op->cb.done = cb;
     op->arg = arg;
     pawli_client_post(op->client, &op->start);
@@ -263,7 +264,7 @@ int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
     op = pawli_handle_release_op(lock, false);
     if (op == NULL)
         return pawli_fail(PAWL_EINVAL, "the lock was already released");
-    post_operation(op, cb, arg);
+    post_operation(op, deliver_result, cb, arg);
     return 0;
 }
 
@@ -469,6 +470,16 @@ static int prepare_extend(struct pawl_lock *lock, int64_t lease_ms, struct pawli
     return *ret_op == NULL ? PAWL_ENOMEM : 0;
 }
 
+/* Completes an extend on the application's thread. Whatever the store has replied, the lock may
+ * have been lost or released since the request was sent. A success or a store error would then tell
+ * the caller that it still has a lock that another owner can hold. */
+static int extend_result(struct pawl_lock *lock, const struct pawli_operation *op)
+{
+    int state = pawl_lock_check(lock);
+
+    return state != 0 ? state : pawli_operation_result(op);
+}
+
 int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms)
 {
     struct pawli_operation *op;
@@ -476,7 +487,19 @@ int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms)
 
     if (rc != 0)
         return rc;
-    return pawli_operation_run(op, pawli_client_request_deadline_ns(lock->client));
+    (void)pawli_operation_run(pawli_operation_ref(op),
+                              pawli_client_request_deadline_ns(lock->client));
+    rc = extend_result(lock, op);
+    pawli_operation_unref(op);
+    return rc;
+}
+
+static void deliver_extend(struct pawli_operation *op)
+{
+    int result = extend_result(op->lock, op);
+
+    pawli_handle_unref(op->lock);
+    op->cb.done(op->arg, result);
 }
 
 int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_cb cb, void *arg)
@@ -487,6 +510,7 @@ int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_c
 
     if (rc != 0)
         return rc;
-    post_operation(op, cb, arg);
+    op->lock = pawli_handle_ref(lock);
+    post_operation(op, deliver_extend, cb, arg);
     return 0;
 }

@@ -53,6 +53,7 @@ struct pawli_operation {
         pawl_done_cb done;
         pawl_inspect_cb inspect;
     } cb;
+    struct pawl_lock *lock; /* an extend's reference to its handle, until `deliver` has run */
     struct pawli_list link; /* in completions.ready, while the callback waits to be run */
     uint64_t id;            /* for pawl_cancel(); 0: none */
     struct pawli_map_node by_id;

@@ -747,11 +747,6 @@ static void on_extended(struct pawli_renewal *renewal, int result, int64_t sent_
         part->lease_ms = renewal->lease_ms;
         part->requested_ms = renewal->lease_ms;
         apply_extension(part->lease, sent_ns, ttl_ms);
-        /* The lock may have been lost while the reply was on its way. The client has then released
-         * it, so another owner can hold it although the store had extended it. */
-        result = atomic_load(&part->lease->lost);
-        if (result == 0 && atomic_load(&part->lease->expiring))
-            result = PAWL_EXPIRING;
     } else if (result == PAWL_ELOST_TAKEN && pawli_list_empty(&renewal->hold->link)) {
         /* The handle was released while the extend was in flight, so do not report the missing lock
          * as lost. */

@@ -11,7 +11,7 @@ from typing import cast
 from . import _native as native
 from . import _request, _transaction
 from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
-from ._errors import LOSS_REASONS, UsageError, check, describe, loss
+from ._errors import LOSS_REASONS, StoreError, UsageError, check, describe, loss
 from ._hold import Hold
 from ._names import to_text
 from ._options import LEASE, Duration
@@ -127,18 +127,34 @@ class Handle(Hold, BlockManager["Handle"]):
         """Make the lock last at least this long from now, but not beyond its maximum hold time.
 
         Raises:
-            LockLost: As for check().
-            StoreError: The request failed. The previous lease is still valid.
+            LockLost: As for check(), also if that happened during this call.
+            StoreError: The request failed, or check() raises it too. `remaining` tells for how
+                long the lock is still held.
         """
         lease_ms = LEASE.to_ms(lease)
         self._raise_if_lost()
-        self._connection.blocking(
-            lambda: self._raise_unless_ok(native.lock_extend(self._pointer, lease_ms))
-        )
+        with self._checking_afterwards():
+            self._connection.blocking(
+                lambda: self._raise_unless_ok(native.lock_extend(self._pointer, lease_ms))
+            )
 
     async def extend_async(self, lease: Duration) -> None:
         """Like extend(), without blocking the event loop."""
-        await asyncio.to_thread(self.extend, lease)
+        with self._checking_afterwards():
+            await asyncio.to_thread(self.extend, lease)
+
+    @contextlib.contextmanager
+    def _checking_afterwards(self) -> Iterator[None]:
+        """Report a loss in place of a success or a StoreError, which both imply a held lock.
+
+        The lock can end while a result from another thread waits for a blocked event loop.
+        """
+        try:
+            yield
+        except StoreError:
+            self.check()
+            raise
+        self.check()
 
     def __repr__(self) -> str:
         state = "held" if self.held else "not held"
