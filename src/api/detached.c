@@ -34,7 +34,7 @@ static void set_result(struct pawli_hold *hold, int result, const char *detail)
 static void on_released(struct pawli_hold *hold, int result, int hold_count)
 {
     (void)hold_count;
-    set_result(hold, result, NULL);
+    set_result(hold, result == PAWL_EUNCONFIRMED ? PAWL_ENOTHELD : result, NULL);
 }
 
 static void on_finished(struct pawli_hold *hold)

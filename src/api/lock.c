@@ -298,8 +298,9 @@ static int detach_with_text(struct pawl_lock *lock, char *text, size_t size)
     if (rc == 0)
         rc = pawli_handle_detach_alone(lock);
     if (rc == 0)
-        pawli_detached_format(lock->parts[0]->stored->hold.id, lock->parts[0]->hold.min_hold_ms,
-                              pawl_lock_name(lock), pawl_lock_owner(lock), text, size);
+        pawli_detached_format(lock->parts[0]->stored->hold.id,
+                              lock->parts[0]->stored->hold.min_hold_ms, pawl_lock_name(lock),
+                              pawl_lock_owner(lock), text, size);
     return rc;
 }
 

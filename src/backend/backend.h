@@ -156,8 +156,9 @@ struct pawli_hold_events {
     /* One release attempt failed. */
     void (*release_failed)(struct pawli_hold *hold, int error, const char *detail);
     /* The store has replied to the release. The result is 0, PAWL_STILL_HELD, or PAWL_ENOTHELD if
-     * the store found nothing to release. hold_count is the owner's remaining re-entry count. Not
-     * called if the backend gives up. */
+     * the store found nothing to release. 0 also confirms hold->min_hold_ms. PAWL_EUNCONFIRMED
+     * means that the store could not apply that time, but granted the lock to nobody else.
+     * hold_count is the owner's remaining re-entry count. Not called if the backend gives up. */
     void (*released)(struct pawli_hold *hold, int result, int hold_count);
     /* The backend no longer uses the hold, which may now be freed. May be called from inside the
      * backend's cancel, release and detach. */

@@ -134,7 +134,7 @@ static bool may_stop_waiting(const struct pawli_part *part)
     /* Keep waiting if the minimum hold time is longer than the lease, because the store applies
      * that time only when it gets the release. If the process exited first, the lock would end with
      * its lease, and a scheduled job could run a second time. */
-    if (part->hold.min_hold_ms > part->lease_ms)
+    if (part->stored->hold.min_hold_ms > part->lease_ms)
         return false;
     return outage.error != 0 &&
            pawli_boot_ns() - outage.since_ns >= OUTAGE_WAIT_MS * PAWLI_NS_PER_MS;
@@ -193,6 +193,18 @@ static void on_release_failed(struct pawli_hold *hold, int error, const char *de
         part->release.maybe_executed = true;
 }
 
+/* Returns the result of the owner's last release, if the store no longer has the hold but has not
+ * confirmed the release. That is enough for an ordinary lock. A minimum hold may not be stored
+ * then, and a caller that relied on it would let its job run twice. */
+static int resolve_unconfirmed_release(struct pawli_part *part)
+{
+    if (pawli_boot_ns() - part->lease->granted_ns >= part->hold.min_hold_ms * PAWLI_NS_PER_MS)
+        return 0;
+    on_release_failed(&part->hold, PAWL_EINDETERMINATE,
+                      "the lock is released, but the store has not confirmed its minimum hold");
+    return PAWL_EINDETERMINATE;
+}
+
 /* Returns the result of a release for which the store found nothing to remove. Either an earlier
  * attempt succeeded and its reply was lost, or the lock itself was lost. Also updates the lease, so
  * that the owner's other handles learn of a loss at once. */
@@ -208,6 +220,8 @@ static int resolve_missing_hold(struct pawli_part *part, int hold_count)
         result = PAWL_ELOST_EXPIRED;
     else if (result == 0 && hold_count > 0)
         result = PAWL_STILL_HELD;
+    else if (result == 0)
+        result = resolve_unconfirmed_release(part);
 
     if (!pawli_lease_is_live(lease)) {
         /* Report the loss, unless the lease ran out while the release was being retried in the
@@ -235,6 +249,8 @@ static void on_released(struct pawli_hold *hold, int result, int hold_count)
     part->release.error = 0;
     if (result == PAWL_ENOTHELD && part->release.pending)
         result = resolve_missing_hold(part, hold_count);
+    else if (result == PAWL_EUNCONFIRMED && part->release.pending)
+        result = resolve_unconfirmed_release(part);
     if ((result == 0 || result == PAWL_STILL_HELD) && part->lease != NULL)
         atomic_store(&part->lease->hold_count, hold_count + part->lease->n_nested);
     if (part->release.pending) {

@@ -170,6 +170,12 @@ void pawli_part_release_hold(struct pawli_part *part, int lost)
     part->state = PAWLI_HOLD_ENDING;
     if (!atomic_load(&part->delivered))
         part->hold.min_hold_ms = 0;
+    /* Only the release of the owner's last hold starts the minimum hold. So that release must
+     * request, and get confirmed, the time of a re-entry that has ended earlier. */
+    if (part->lease != NULL) {
+        part->lease->min_hold_ms = MAX(part->lease->min_hold_ms, part->hold.min_hold_ms);
+        part->hold.min_hold_ms = part->lease->min_hold_ms;
+    }
     if (part->detached) /* model: reentry/detached */
         client->backend->detach(client->store, &part->hold);
     else

@@ -142,6 +142,7 @@ struct pawli_lease {
      * coarse clock can show the same time for the doubt and for the renewal that follows it. */
     int64_t doubted_ns;
     int64_t granted_ns;
+    int64_t min_hold_ms;        /* the longest minimum hold time of the holds that have ended */
     int64_t requested_until_ns; /* latest expiry that a renewal or extend asked for */
     int64_t round_trip_ns;      /* duration of the last request that confirmed the lease */
     int64_t warn_ns; /* when to warn that the maximum hold time is near; then PAWLI_NEVER */

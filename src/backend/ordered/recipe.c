@@ -536,6 +536,14 @@ static void finish_release(const struct contender *c, struct hold *h, bool was_h
     h->base.events->released(&h->base, was_held ? result : PAWL_ENOTHELD, count);
 }
 
+/* Returns whether the entry of a released hold stays for its minimum hold time. That confirms a
+ * release whose reply was lost. */
+static bool keeps_min_hold(const struct contender *c, const struct hold *h)
+{
+    return h->entry_created == c->entry.created && c->record.n_holds == 0 &&
+           c->record.min_hold_end_ms != 0;
+}
+
 /* Reports every result for the hold that follows from the local copy of the entry without another
  * request: a grant, a refusal, a loss or a completed release. */
 static void settle_hold(struct contender *c, struct hold *h)
@@ -556,7 +564,7 @@ static void settle_hold(struct contender *c, struct hold *h)
     }
 
     if (h->state == RELEASING && !listed)
-        finish_release(c, h, false);
+        finish_release(c, h, keeps_min_hold(c, h));
     else if (h->state == WITHDRAWING && !listed)
         h->state = DONE;
 }

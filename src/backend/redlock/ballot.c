@@ -481,8 +481,18 @@ static void count_release(struct vote *vote, int code, int hold_count)
     vote->counted = true;
 }
 
+/* Returns how many nodes confirm the release. For an ordinary lock, that is every node without the
+ * hold. A minimum hold must be stored, which a node does not do if it never had the hold, or if it
+ * has another hold of the owner. So only equal successful replies count then. Otherwise the other
+ * nodes would grant the lock when its lease ends, and a job would run twice. */
+static size_t count_confirmations(const struct pawli_ballot *ballot)
+{
+    return ballot->min_hold_ms > 0 ? pawli_tally_most_common(&ballot->tally, 0).votes
+                                   : ballot->tally.n_replies;
+}
+
 /* Reports the result of a release once a majority of the nodes agrees on it. If the replies differ,
- * it is enough that a majority no longer has the hold, once the other nodes have replied or are
+ * it is enough that a majority confirms the release, once the other nodes have replied or are
  * @overdue. Ends the ballot, which may free it, when no node is left to clean up. */
 static void check_release(struct pawli_ballot *ballot, bool overdue)
 {
@@ -496,11 +506,7 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
         in_flight |= ballot->votes[i].releasing || ballot->votes[i].writing;
         present |= ballot->votes[i].present;
     }
-    final = tally->n_replies >= quorum->majority && (overdue || !in_flight);
-    /* A node that never had the hold does not keep its minimum hold time. If only a minority keeps
-     * that time, the other nodes grant the lock when its lease ends, and a job runs twice. */
-    if (ballot->min_hold_ms > 0 && !lost && pawli_tally_count(tally, 0) < quorum->majority)
-        final = false;
+    final = (lost || count_confirmations(ballot) >= quorum->majority) && (overdue || !in_flight);
     if (ballot->must_report && (lost || final || removed.votes >= quorum->majority)) {
         struct pawli_outcome result =
             lost ? pawli_tally_most_common(tally, PAWL_ENOTHELD) : removed;
@@ -570,8 +576,6 @@ static void send_release(struct vote *vote)
     if (sibling != NULL) {
         vote->removal.vote.sibling_id = memcpy(vote->sibling_id, sibling->id, PAWLI_ID_LEN);
         sibling->votes[vote - ballot->votes].present = true;
-        if (sibling->min_hold_ms < ballot->min_hold_ms)
-            sibling->min_hold_ms = ballot->min_hold_ms;
     } else {
         vote->removal.op = PAWLI_OP_RELEASE;
         vote->removal.skip_recovery = true;
@@ -588,7 +592,7 @@ static void send_release(struct vote *vote)
 void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns)
 {
     ballot->must_report |= ballot->state == GRANTED;
-    if (ballot->must_report && ballot->min_hold_ms < ballot->hold->min_hold_ms)
+    if (ballot->must_report)
         ballot->min_hold_ms = ballot->hold->min_hold_ms;
     ballot->quorum->n_unreported_releases += ballot->must_report;
     if (ballot->must_report && pawli_map_add(&ballot->quorum->releasing, &ballot->releasing_node,

@@ -361,7 +361,7 @@ static void put_script(struct call *call)
             cmd, TEXTS(settings, or_empty(req->subscriber), PAWLI_DECIMAL(min_token(call)),
                        PAWLI_DECIMAL(req->release.min_hold_ms),
                        PAWLI_DECIMAL(req->release.tombstone ? times->tombstone_us : 0),
-                       req->successor_ids));
+                       req->successor_ids, PAWLI_DECIMAL(req->hold.token)));
         for (; req != NULL; req = pawli_request_next_in_batch(req))
             put_hold(cmd, &req->hold);
         break;
@@ -485,6 +485,7 @@ static const struct reply_format {
     { OP(RELEASE), PAWL_OK, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RELEASE), PAWL_STILL_HELD, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RELEASE), PAWL_ENOTHELD, { HOLDS_LEFT, NOTIFICATION } },
+    { OP(RELEASE), PAWL_EUNCONFIRMED, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RECLAIM), PAWL_OK, { TTL } },
     { OP(VOTE), PAWL_EBUSY, { OTHER_TOKEN, FOREIGN } },
     { OP(VOTE), PAWLI_STALE_TOKEN, { OTHER_TOKEN } },

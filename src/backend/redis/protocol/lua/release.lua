@@ -5,6 +5,7 @@
 --   now_us         released
 --   notification   released, and handed to a waiter of the caller
 --   {PAWL_OK, PAWL_STILL_HELD or PAWL_ENOTHELD, now_us, owner's number of holds, notification}
+--   {PAWL_EUNCONFIRMED, and the same}   a recovering server has no holder for the minimum hold
 --   {PAWL_ESERVER, now_us, message}
 --
 -- While the lock's cluster slot is migrating, the client passes only the lock's key, and the other
@@ -13,8 +14,9 @@ local lock, queue, heartbeats, tombstones, marker = KEYS[1], KEYS[2], KEYS[3], K
 -- subscriber identifies the calling client. If tombstone_until_us is not 0, a delayed acquire with
 -- a released hold id is rejected until that time. successor_ids has the hold ids of the caller's
 -- first waiters for this lock, separated by spaces; a handoff gives them the full lease at once.
-local settings, subscriber, min_token, min_hold_ms, tombstone_until_us, successor_ids =
-  struct.unpack('ssssss', ARGV[1])
+-- token is the first hold's fencing token, or 0. A hold with a minimum hold time is sent alone.
+local settings, subscriber, min_token, min_hold_ms, tombstone_until_us, successor_ids, token =
+  struct.unpack('sssssss', ARGV[1])
 local n_requests = #ARGV - 1
 local _, mode, waiting_subscriber, _, count_field, grant_field, _, ttl_ms =
   struct.unpack('ssssssss', ARGV[2])
@@ -33,7 +35,8 @@ local was_plain = n_requests == 1 and mode == EXCLUSIVE_MODE and min_hold_ms == 
 local results, record, has_failed = {}, nil, false
 if not was_plain then
   --@import release_holds
-  results, record, has_failed = release_holds(lock, {unpack(ARGV, 2)}, min_hold_ms + 0, now_us)
+  results, record, has_failed =
+    release_holds(lock, {unpack(ARGV, 2)}, min_hold_ms + 0, token, now_us)
 end
 
 -- A hold can be granted and queued at once: if its grant was revoked, a retry of the acquire joins
@@ -82,8 +85,12 @@ for i = 1, n_requests do
     if code == PAWL_ENOTHELD then err = tombstone_err end
   end
   -- During a recovery, the server may not know this hold because it has lost its data. Nobody else
-  -- was granted the lock meanwhile, so the release does not report a loss.
-  if end_us then code = n_holds > 0 and PAWL_STILL_HELD or PAWL_OK end
+  -- was granted the lock meanwhile, so the release does not report a loss. But it must not confirm
+  -- a minimum hold that it could not store, because the caller would rely on it to start a job.
+  if end_us and code == PAWL_ENOTHELD then
+    code = min_hold_ms == '0' and PAWL_OK or PAWL_EUNCONFIRMED
+    if n_holds > 0 then code = PAWL_STILL_HELD end
+  end
 
   local notification = notifications and notifications[i]
   local reply = notification or now_us

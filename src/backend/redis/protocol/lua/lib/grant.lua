@@ -127,7 +127,14 @@ end
 -- Releases the hold with this owner and id. After the owner's last hold, the holder is removed,
 -- unless it must stay until its minimum hold time has passed. Returns a result code of release.lua,
 -- the number of holds that the owner has left, and the server's error, if any.
-local function release_hold(record, owner, id, min_hold_ms)
+local function release_hold(record, owner, id, min_hold_ms, token)
+  -- A client repeats a release whose reply was lost. That its hold is gone would not prove the
+  -- minimum hold, so confirm the release again if the holder stays for that time.
+  if min_hold_ms > 0 then
+    --@import find_released_holder
+    local released = find_released_holder(record, owner, token)
+    if released and released.min_hold_ms >= min_hold_ms then return PAWL_OK, 0 end
+  end
   local holder = find_holder(record, owner)
   if not holder then return PAWL_ENOTHELD, 0 end
   if not remove_hold(holder, id) then return PAWL_ENOTHELD, (count_holds(holder)) end
@@ -152,7 +159,7 @@ end
 -- Releases a list of encoded holds of one lock. Returns three values: a table of results, the
 -- lock's record, and whether any command failed. results[i] is {code, n_holds, err} for entries[i],
 -- or nil if the bulk path (remove_from_group) has released that hold.
-local function release_holds(lock, entries, min_hold_ms, now_us)
+local function release_holds(lock, entries, min_hold_ms, token, now_us)
   local record, err = open_record(lock, now_us)
   local is_group = record and record.swept_ms
   local removed = is_group and min_hold_ms == 0 and remove_from_group(record, entries)
@@ -164,7 +171,7 @@ local function release_holds(lock, entries, min_hold_ms, now_us)
       -- After a failed command, our copy of the record may differ from the one in Redis. Do not
       -- write from that copy: fail the remaining holds with the same error.
       if not err then
-        code, n_holds, err = release_hold(record, hold.owner, hold.id, min_hold_ms)
+        code, n_holds, err = release_hold(record, hold.owner, hold.id, min_hold_ms, token)
       end
       results[i] = {code = code, n_holds = n_holds, err = err}
     end

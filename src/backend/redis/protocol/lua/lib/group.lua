@@ -49,6 +49,17 @@ local function parse_holder(field, text)
           count_field = holds == '' and owner .. ':' .. token or owner}
 end
 
+local function released_field(owner, token)
+  return RELEASED_PREFIX .. token .. ' ' .. owner
+end
+
+-- Returns the holder with this owner and token if it stays for its minimum hold time, or nil.
+local function find_released_holder(record, owner, token)
+  if not record.swept_ms then return nil end
+  local field = released_field(owner, token)
+  return parse_holder(field, redis.call('HGET', record.lock, field))
+end
+
 local function format_holder(holder)
   return holder_text(holder.token, holder.granted_ms, holder.max_lifetime_ms,
                      format_integer(holder.expires_ms), string.format('%d', holder.lease_ms),
@@ -131,7 +142,7 @@ local function save_in_group(record, holder)
   local owner, expires_ms = holder.owner, holder.expires_ms
   local field, count_field = HOLDER_PREFIX .. owner, owner
   if holder.holds == '' then
-    field = RELEASED_PREFIX .. holder.token .. ' ' .. owner
+    field = released_field(owner, holder.token)
     count_field = owner .. ':' .. holder.token
   end
   -- If the holder's field names change, the old fields are deleted after the new ones are written.
