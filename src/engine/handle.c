@@ -445,7 +445,11 @@ static int start_detach_alone(struct pawli_operation *op)
     /* No reference is needed: the blocked caller keeps the handle until this operation ends. */
     struct pawl_lock *lock = op->arg;
     const struct pawli_part *part = lock->parts[0];
+    /* If the loop was late, the lock may have been lost since the caller checked it. */
+    int state = pawli_lease_check(part->lease);
 
+    if (pawl_is_lost(state))
+        return state;
     if (part->lease->parts.next != part->lease->parts.prev)
         pawli_operation_end(op, PAWL_ENOTSUP,
                             "this client has another handle with the same name and owner");
