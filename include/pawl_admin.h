@@ -81,6 +81,9 @@ struct pawl_lock_info {
     size_t waiters_len;               /* Entries in waiters: 0 to PAWL_INFO_LIST_MAX. */
     struct pawl_owner_info **holders; /* Has holders_len entries. */
     struct pawl_owner_info **waiters; /* The first waiters, in queue order. */
+    /* Nonzero if only a minority of a Redlock's servers has shown the holder, and too many others
+     * have not replied. The lock may then be free, so this state proves nothing. */
+    int unconfirmed;
 };
 
 /**

@@ -78,13 +78,35 @@ static int take_waiters(struct pawl_lock_info *info, struct pawl_lock_info *gate
     return 0;
 }
 
+/* Chooses the reply that describes the holder with @token. While some nodes still have its hold,
+ * the holder counts as released only if a majority says so. Callers take a released holder for the
+ * record of a job's start, but on a minority it does not keep the job from starting again. */
+static struct pawli_reply *choose_reply(struct query_round *round, uint64_t token)
+{
+    struct pawli_reply *held = NULL, *released = NULL;
+    size_t n_released = 0;
+
+    for (size_t i = round->quorum->n_voters; i > 0; i--) {
+        struct pawli_reply *reply = &round->nodes[i - 1].lock.req.reply;
+
+        if (reply->info == NULL || token_of(reply->info) != token)
+            continue;
+        if (reply->info->holders[0]->count > 0) {
+            held = reply;
+        } else {
+            released = reply;
+            n_released++;
+        }
+    }
+    return held == NULL || n_released >= round->quorum->majority ? released : held;
+}
+
 static int take_info(struct query_round *round)
 {
-    uint64_t token = pawli_tally_most_common(&round->tally, 0).value;
-    struct pawli_reply *lock = &round->nodes[0].lock.req.reply;
+    struct pawli_outcome holder = pawli_tally_most_common(&round->tally, 0);
+    struct pawli_reply *lock = choose_reply(round, holder.value);
 
-    for (size_t i = 1; lock->info == NULL || token_of(lock->info) != token; i++)
-        lock = &round->nodes[i].lock.req.reply;
+    lock->info->unconfirmed = holder.votes < round->quorum->majority;
     for (size_t i = 0; i < round->quorum->n_voters; i++) {
         struct pawl_lock_info *gate = round->nodes[i].gate.req.reply.info;
 
