@@ -468,6 +468,7 @@ static struct pawl_lock_options choose_options(struct sim_actor *actor, struct c
     opts.owner = actor->owner;
     opts.lease_ms = choose_lease_ms(actor);
     call->wait_ms = choose_wait(actor);
+    call->observer.waits = call->wait_ms != 0;
     opts.wait_ms = call->wait_ms == 0 ? PAWL_NO_WAIT : call->wait_ms;
     opts.max_hold_ms = opts.lease_ms * (sim_chance(&actor->rng, 200000) ? 1 : 20);
     if (sim_chance(&actor->rng, 100000))
@@ -594,8 +595,9 @@ static bool detach_handle(struct sim_actor *actor, struct sim_handle *handle)
     struct sim_world *w = client->w;
     char text[PAWL_DETACHED_SIZE];
     bool has_text = sim_chance(&actor->rng, 700000);
+    int64_t left_ns = sim_remaining_ms(handle) * SIM_MS;
     int64_t until_ns =
-        sim_clock_when(&client->boot, sim_boot_ns(client) + sim_remaining_ms(handle) * SIM_MS);
+        left_ns > 0 ? sim_clock_when(&client->boot, sim_boot_ns(client) + left_ns) : 0;
     int rc = pawl_lock_detach(pawli_handle_ref(handle->lock), has_text ? text : NULL, sizeof text);
 
     if (has_text && !client->killed)

@@ -206,6 +206,18 @@ bool sim_is_nested(const struct sim_handle *handle)
     return handle->lock->parts[0]->stored != handle->lock->parts[0];
 }
 
+/* Nothing but its own release by text may end a lock before a detached handle's deadline. */
+static void check_detached(struct sim_world *w, struct sim_lock_state *lock)
+{
+    const struct sim_promise *promise = &lock->detached;
+    const struct sim_grant *grant =
+        sim_grant_of(lock, promise->token, promise->owner, promise->hold_id);
+
+    if (!w->plan.failover && grant != NULL && grant->void_ns == 0 &&
+        grant->end_ns < promise->until_ns)
+        sim_fail(w, "I3: the lock ended before the deadline of a detached handle");
+}
+
 void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t started_ns)
 {
     /* After data loss and a backward clock step, two grants can have the same token. */
@@ -225,6 +237,7 @@ void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t s
                  (unsigned long long)handle->token, sim_hold_id(handle));
     else if (grant->end_ns < started_ns && !(sim_is_nested(handle) && grant->void_ns != 0))
         sim_fail(w, "I7: acquire reported a grant that ended before the call");
+    check_detached(w, &w->check->lock[handle->lock_number]);
     pawli_list_append(&w->check->handles, &handle->link);
 }
 
@@ -416,18 +429,6 @@ void sim_check_releasing(struct sim_world *w, const struct sim_handle *handle)
     FOR_EACH (struct sim_handle, other, &w->check->handles, link)
         if (other->lock->parts[0]->lease == handle->lock->parts[0]->lease)
             other->min_hold_ms = MAX(other->min_hold_ms, handle->min_hold_ms);
-}
-
-/* The release of another handle must not end the lock before a detached handle's deadline. */
-static void check_detached(struct sim_world *w, struct sim_lock_state *lock)
-{
-    const struct sim_promise *promise = &lock->detached;
-    const struct sim_grant *grant =
-        sim_grant_of(lock, promise->token, promise->owner, promise->hold_id);
-
-    if (!w->plan.failover && grant != NULL && grant->void_ns == 0 &&
-        grant->end_ns < promise->until_ns)
-        sim_fail(w, "I3: the lock ended before the deadline of a detached handle");
 }
 
 void sim_check_released(struct sim_world *w, int lock, const char *hold_id, const char *owner,

@@ -41,7 +41,8 @@ static unsigned observe_own_holder(const struct sim_observer *observer,
 {
     unsigned facts = HAS_OWNER;
 
-    if (sim_has_id(holder, observer->hold.id))
+    /* A duplicate of the acquire can get the same id a new grant, which is another hold. */
+    if (holder->token == observer->hold.token && sim_has_id(holder, observer->hold.id))
         facts |= HAS_HOLD;
     if (holder->expire_ms - now_ms >= promised_ms(observer))
         facts |= HAS_FULL_LEASE;
@@ -141,12 +142,25 @@ void sim_observers_update(struct sim_world *w)
     }
 }
 
+/* A client can keep a waiter behind its earlier waiters, without a request. On Redlock those poll
+ * the lock, so it can be free meanwhile, and no queue needs to show them. */
+static bool has_earlier_waiter(const struct sim_observer *observer, struct pawli_list *observers)
+{
+    FOR_EACH (struct sim_observer, other, observers, link)
+        if (other->client == observer->client && other->waits)
+            return true;
+    return false;
+}
+
 void sim_observer_start(struct sim_observer *observer)
 {
     struct sim_world *w = observer->client->w;
+    struct pawli_list *observers = &w->check->lock[observer->hold.lock].observers;
 
     observer->started_ns = w->now_ns;
-    pawli_list_append(&w->check->lock[observer->hold.lock].observers, &observer->link);
+    observer->is_behind_waiter =
+        w->plan.store == SIM_REDLOCK && has_earlier_waiter(observer, observers);
+    pawli_list_append(observers, &observer->link);
     for (int i = 0; i < MAX(w->plan.n_nodes, 1); i++) {
         const struct fr_db *db = sim_server_db(w, i);
         unsigned facts = read_lock(w, db, observer->hold.lock);
@@ -205,7 +219,8 @@ void sim_judge_acquire(const struct sim_observer *observer, struct sim_handle *h
 {
     const struct sim_client *client = observer->client;
 
-    if (result == PAWL_EBUSY && !any_showed(observer, IN_USE))
+    if (result == PAWL_EBUSY && !any_showed(observer, IN_USE) &&
+        !(observer->waits && observer->is_behind_waiter))
         reject(client, "acquire", result, "the lock was free");
     if (handle == NULL)
         return;
@@ -228,11 +243,12 @@ static void judge_extended_lease(const struct sim_observer *observer,
 {
     const struct sim_client *client = observer->client;
     int64_t margin_ms = pawli_margin_ns(SIM_LONG_LEASE * client->w->plan.lease_ms) / SIM_MS + 1;
+    int64_t max_hold_left_ms = (handle->max_hold_end_ns - sim_boot_ns(client)) / SIM_MS;
 
     if (!store_showed(observer, HAS_FULL_LEASE | AT_MAX_HOLD))
         reject(client, "extend", 0, "the store never had that lease");
     if (!any_showed(observer, AT_MAX_HOLD) && !steps_clocks(client->w) &&
-        sim_remaining_ms(handle) < promised_ms(observer) - margin_ms)
+        sim_remaining_ms(handle) < MIN(promised_ms(observer), max_hold_left_ms) - margin_ms)
         reject(client, "extend", 0, "the handle has less time left");
 }
 
@@ -341,7 +357,7 @@ void sim_judge_inspect(const struct sim_observer *observer, const struct pawl_lo
         return;
     if (info->mode != PAWL_MODE_SHARED && info->n_holders > (size_t)info->limit)
         sim_fail(client->w, "I1: inspect shows %zu owners", info->n_holders);
-    if (pawl_holder_state(info, info->holders[0]) == PAWL_HOLDER_MIN_HOLD &&
+    if (pawl_holder_state(info, info->holders[0]) == PAWL_HOLDER_MIN_HOLD && !info->unconfirmed &&
         !store_showed(observer, IN_MIN_HOLD))
         reject(client, "inspect", result, "the store never had the minimum hold that it shows");
 }

@@ -16,11 +16,13 @@ struct sim_observer {
     /* The caller sets those members of this group that apply to the call. */
     struct sim_client *client;
     struct sim_hold hold;
+    bool waits;       /* an acquire has a wait timeout */
     int64_t lease_ms; /* of an extend */
     bool frees_now;   /* a force-release has PAWL_FORCE_NOW */
 
     struct pawli_list link;
     int64_t started_ns;
+    bool is_behind_waiter;
     struct sim_observation {
         unsigned facts;
         int64_t granted_ms;    /* when this server granted the lock to the owner, or 0 */

@@ -18,7 +18,7 @@ def simulate(store, *args):
     )
 
 
-@pytest.mark.parametrize("first, seeds", [(1, 30), pytest.param(31, 40, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("first, seeds", [(1, 30), pytest.param(31, 70, marks=pytest.mark.slow)])
 def test_defaults_prevent_double_grants(store, first, seeds):
     result = simulate(store, "--first", first, "--seeds", seeds)
     assert result.returncode == 0, result.stdout
