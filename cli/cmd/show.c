@@ -123,8 +123,7 @@ int command_show(int argc, char **argv)
     else
         print_lock(info);
     if (record != NULL && !common_options.json)
-        (void)printf("\n%s\n%s\n", lone_start_record_text(),
-                     min_hold_text(argv[optind], record->holders[0]));
+        (void)printf("\n%s\n%s\n", lone_start_record_text(), min_hold_text(argv[optind], record));
     pawl_lock_info_free(info);
     pawl_client_close(client);
     return rc;

@@ -84,7 +84,7 @@ struct lock_request {
     /* After PAWL_EBUSY, a message about what is in the way. NULL if that is just an ordinary
      * holder. */
     const char *busy_reason;
-    /* After PAWL_EBUSY: no ordinary holder was found, and the lock may never become free by itself.
+    /* After PAWL_EBUSY: no ordinary holder was found, and nobody is known to have started the job.
      * The command then fails, even with --on-busy skip. */
     bool is_stuck;
     bool wait_reported;

@@ -28,21 +28,27 @@ const char *lone_start_record_text(void)
         "The lock is free, but a start record keeps its job from starting again. The job may be incomplete, as after a crash.");
 }
 
-const char *min_hold_text(const char *name, const struct pawl_owner_info *holder)
+const char *min_hold_text(const char *name, const struct pawl_lock_info *info)
 {
+    const struct pawl_owner_info *holder = info->holders[0];
+
+    if (info->unconfirmed)
+        return format_text(
+            _("the job may or may not have started on %s %s ago: only a minority of the Redlock nodes shows its minimum hold, and others do not reply"),
+            holder->host, format_duration(holder->held_ms));
     return format_text(
         _("acquired on %s %s ago; its minimum hold ends in %s. To repeat the job now, first run: %s"),
         holder->host, format_duration(holder->held_ms), format_duration(holder->remaining_ms),
         hint_command("break", name));
 }
 
-/* Returns whether every holder has been released, so that the record proves a start. */
+/* Returns whether every holder has been released. Only such a record can prove a start. */
 static bool is_complete(const struct pawl_lock_info *info)
 {
     return holder_verdict(info, info_worst_holder(info)) == VERDICT_MIN_HOLD;
 }
 
-/* Returns PAWL_OK if the owner already has a complete record, as when an enclosing pawl run has
+/* Returns PAWL_OK if the owner already has a confirmed record, as when an enclosing pawl run has
  * written one. Otherwise returns PAWL_ENOTLOCKED or an error. */
 static int find_owners_record(const struct start_record *record, const char *name)
 {
@@ -50,7 +56,7 @@ static int find_owners_record(const struct start_record *record, const char *nam
     int rc = pawl_inspect(record->client, name, &info);
     bool is_found = false;
 
-    for (size_t i = 0; rc == PAWL_OK && i < info->holders_len; i++)
+    for (size_t i = 0; rc == PAWL_OK && !info->unconfirmed && i < info->holders_len; i++)
         is_found |= holder_verdict(info, info->holders[i]) == VERDICT_MIN_HOLD &&
                     strcmp(info->holders[i]->owner, pawl_owner_text(record->options.owner)) == 0;
     pawl_lock_info_free(info);
@@ -78,8 +84,10 @@ static int inspect_record(struct start_record *record, const char *name)
     for (size_t i = 0; is_proof && i < info->holders_len; i++)
         is_proof = info->holders[i]->token != record->token &&
                    !(record->is_reentry && strcmp(info->holders[i]->owner, owner) == 0);
-    if (is_proof)
-        record->earlier_start = min_hold_text(record->job_name, info->holders[0]);
+    if (is_proof) {
+        record->earlier_start = min_hold_text(record->job_name, info);
+        record->is_start_in_doubt = info->unconfirmed;
+    }
     pawl_lock_info_free(info);
     if (is_failure(rc))
         return rc;

@@ -28,6 +28,9 @@ struct start_record {
     /* After PAWL_EBUSY: a message about the earlier start. NULL if there is no proof of one, as
      * when another host has crashed while it was writing its record. */
     const char *earlier_start;
+    /* Only a minority of the Redlock nodes shows that earlier start, so the run must fail. A skip
+     * could hide a missed job, and retrying until the record ends could repeat the job. */
+    bool is_start_in_doubt;
 };
 
 /* Records the start of the job, whose lock the caller must hold. Returns PAWL_OK once the store has
@@ -45,8 +48,8 @@ void start_record_cancel(struct start_record *record);
 struct pawl_lock_info *start_record_find(struct pawl_client *client, const char *name);
 /* Returns a message that explains a start record whose lock is free. */
 const char *lone_start_record_text(void);
-/* Returns a message that explains the minimum hold of @holder, and how to end it. @holder belongs
- * to the lock @name, or to its start record. */
-const char *min_hold_text(const char *name, const struct pawl_owner_info *holder);
+/* Returns a message that explains the minimum hold in @info, and how to end it. @info describes
+ * the lock @name, or its start record. */
+const char *min_hold_text(const char *name, const struct pawl_lock_info *info);
 
 #endif

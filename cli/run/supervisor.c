@@ -470,6 +470,7 @@ static int report_record_failure(struct supervisor *s, int result)
 
     if (s->record.earlier_start != NULL) {
         s->request.busy_reason = s->record.earlier_start;
+        s->request.is_stuck = s->record.is_start_in_doubt;
         return report_acquire_failure(s, PAWL_EBUSY);
     }
     if (result != PAWL_EBUSY)

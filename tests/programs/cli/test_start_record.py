@@ -279,3 +279,63 @@ def test_job_does_not_start_with_its_record_on_a_minority_of_redlock_nodes():
         options = ["--min-hold", "1h", "--wait", "0"]
         refused = pawl(url + "?release_timeout=1s", "run", *options, *JOB)
     assert refused.out == "" and "its start could not be recorded" in refused.err
+
+
+class LosesOneReply(Proxy):
+    """Closes the connection in place of the reply to the first release with a minimum hold."""
+
+    doomed = None
+
+    def change(self, number, to_server, data):
+        if self.doomed is None and b"\0%d\0" % 3600000 in data:
+            self.doomed = number
+        return None if number == self.doomed and not to_server else data
+
+
+@pytest.fixture
+def redlock():
+    with Redlock(size=3) as store:
+        # Load the scripts, or a lost reply would only be NOSCRIPT.
+        pawl(store, *CRON, "other", "--", "true", code=0)
+        yield store
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("second_link, output", [(Proxy, "ran\n"), (LosesReleases, "")])
+def test_repeated_release_counts_as_the_one_redlock_node_that_it_is(redlock, second_link, output):
+    first, second, _ = redlock.members
+    with LosesOneReply(first.port) as lossy, second_link(second.port) as other:
+        url = redlock.url_for([lossy.port, other.port, free_port()])
+        run = pawl(url, "run", "--min-hold", "1h", "--wait", "0", *JOB)
+    assert lossy.doomed is not None
+    assert run.out == output and (run.code == 0) == bool(output)
+
+
+def without_the_last_node(redlock):
+    return redlock.url_for([redlock.members[0].port, redlock.members[1].port, free_port()])
+
+
+@pytest.mark.parametrize("name", ["k", RECORD])
+def test_minimum_hold_on_a_minority_of_redlock_nodes_is_no_reason_to_skip(redlock, name):
+    url = without_the_last_node(redlock)
+    pawl(url, *CRON, name, "--", "true", code=0)
+    assert not starts(url)
+    redlock.members[1]("DEL", name)
+    refused = pawl(url, *CRON, "--quiet", *JOB, code=REFUSED)
+    assert refused.out == "" and "only a minority" in refused.err
+
+
+def test_holder_on_a_minority_of_redlock_nodes_is_no_reason_to_skip(redlock):
+    url = without_the_last_node(redlock)
+    pawl(url, "acquire", "--lease", "4s", "k", code=0)
+    redlock.members[1]("DEL", "k")
+    assert starts(url)
+
+
+def test_nested_run_does_not_start_with_its_record_on_a_minority_of_redlock_nodes(redlock):
+    url = without_the_last_node(redlock)
+    holder = pawl(url, "acquire", "--lease", "30s", "k", code=0).out.strip()
+    nested = ["run", "--min-hold", "1h", "--wait", "0", "--owner", holder, *JOB]
+    assert [pawl(url, *nested, code=0).out for _ in range(2)] == ["ran\n"] * 2
+    redlock.members[1]("DEL", RECORD)
+    assert pawl(url, *nested, code=REFUSED).out == ""
