@@ -80,7 +80,7 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
             await Task.Delay(delay, ended);
             delay = Schedule.Clamp(1.5 * delay, FirstPollDelay, LongestPollDelay);
         }
-        while (!hasStarted && await CheckRecordAsync(ended) == Author.Nobody);
+        while (!hasStarted && await CheckRecordAsync(ended) is Author.Nobody or Author.ThisInstanceUnconfirmed);
     }
 
     private async Task<Author> CheckRecordAsync(CancellationToken cancellationToken)
@@ -105,6 +105,8 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         {
             try
             {
+                if (author == Author.ThisInstanceUnconfirmed)
+                    await record.DeleteAsync(GiveUpToken());
                 await AttemptAsync(isRecorded: author == Author.ThisInstance, GiveUpToken(), stopping, abort);
                 return;
             }

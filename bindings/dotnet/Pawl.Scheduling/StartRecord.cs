@@ -15,16 +15,24 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     // its store, so with a decorator this is null until the result of an acquire reveals them.
     private volatile Location? location = locks is LockProvider store ? new(store, request.ToString()) : null;
 
-    // The lock owner with which this instance wrote the record, to tell its own record from another instance's.
-    private volatile string? writtenOwner;
+    // The grant with which this instance last wrote the record, to tell its own record from another instance's.
+    private volatile Grant? written;
 
-    public enum Author { Nobody, ThisInstance, AnotherInstance }
+    public enum Author
+    {
+        Nobody,
+        ThisInstance,
+
+        /// <summary>The record is this instance's, but may not last. It must be deleted and written again.</summary>
+        ThisInstanceUnconfirmed,
+        AnotherInstance,
+    }
 
     /// <summary>
     /// True once this instance has begun to write the record. Other instances may then have seen it and given up, so
     /// this instance is responsible for the run.
     /// </summary>
-    public bool MayBeOwn => writtenOwner is not null;
+    public bool MayBeOwn => written is not null;
 
     /// <summary>
     /// Reserves the run for this instance, by acquiring the record's lock without a minimum hold time.
@@ -48,8 +56,8 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     /// that only the minimum hold keeps the lock.
     /// </summary>
     /// <returns>
-    /// Whether the store has confirmed both releases. If not, the lock may expire with its lease and leave no record,
-    /// so the job must not start yet.
+    /// Whether the store has confirmed both releases, and that the owner has no hold left. If not, the lock may expire
+    /// with its lease and leave no record, so the job must not start yet.
     /// </returns>
     public async Task<bool> WriteAsync(ILockHandle reservation, CancellationToken cancellationToken)
     {
@@ -58,9 +66,21 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
         // An element is null if the provider is a mock. Its release then counts as confirmed.
         LockHandle?[] handles = [LockHandle.Of(reentry), LockHandle.Of(reservation)];
         if (handles[0] is { } granted)
-            (location, writtenOwner) = (new(granted.Provider, granted.Name), granted.Owner.ToString());
+            (location, written) = (new(granted.Provider, granted.Name), new(granted.Owner.ToString(), granted.FencingToken));
         await Task.WhenAll(reentry.DisposeAsync().AsTask(), reservation.DisposeAsync().AsTask());
-        return handles.All(handle => handle?.IsReleaseConfirmed != false);
+        return handles.All(handle => handle?.IsReleaseConfirmed != false)
+            && handles.Any(handle => handle?.HasReleasedLastHold != false);
+    }
+
+    /// <summary>
+    /// Deletes the record that this instance has written. On a minority of a Redlock's servers, it would keep every
+    /// instance from reserving the run while another server is down.
+    /// </summary>
+    public Task DeleteAsync(CancellationToken cancellationToken)
+    {
+        // Even a request that fails may arrive later, so this record must never start the job.
+        written = written! with { IsRevoked = true };
+        return location!.Store.ForceReleaseAsync(location.Name, new() { FencingToken = written.Token }, cancellationToken);
     }
 
     /// <summary>
@@ -69,7 +89,8 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     /// </summary>
     /// <remarks>
     /// Only a lock in the state <c>MinHold</c> counts as a record. An ordinary holder does not prove that the run has
-    /// started: it can be a reservation, a grant whose reply was lost, or a Redlock attempt without a majority.
+    /// started: it can be a reservation, a grant whose reply was lost, or a Redlock attempt without a majority. On
+    /// Redlock, a majority must also show the record. Otherwise the other servers can grant the reservation again.
     /// </remarks>
     public async Task<Author> ReadAuthorAsync(CancellationToken cancellationToken)
     {
@@ -78,7 +99,12 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
             var info = location is { } known ? await known.Store.InspectAsync(known.Name, cancellationToken) : null;
             if (info is not { Holders: [{ State: LockHolderState.MinHold } holder] })
                 return Author.Nobody;
-            return holder.Owner == writtenOwner ? Author.ThisInstance : Author.AnotherInstance;
+            var own = written;
+            if (holder.Owner == own?.Owner)
+                return info.IsUnconfirmed || own.IsRevoked ? Author.ThisInstanceUnconfirmed : Author.ThisInstance;
+            // A late reply can show a record that was deleted before this instance wrote its own. If this instance
+            // then gave up, nobody would run the job.
+            return info.IsUnconfirmed || holder.FencingToken < own?.Token ? Author.Nobody : Author.AnotherInstance;
         }
         catch (PawlException)
         {
@@ -88,4 +114,6 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     }
 
     private sealed record Location(LockProvider Store, string Name);
+
+    private sealed record Grant(string Owner, long Token, bool IsRevoked = false);
 }

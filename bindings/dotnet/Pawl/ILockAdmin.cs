@@ -90,6 +90,9 @@ public sealed class LockInfo
     /// <summary>True if the key was not written by pawl, but by another lock library, for example.</summary>
     public bool IsForeign { get; init; }
 
+    /// <summary>True if only a minority of a Redlock's servers has shown the holder, so that the lock may be free.</summary>
+    internal bool IsUnconfirmed { get; init; }
+
     /// <summary>The first 100 holders.</summary>
     public IReadOnlyList<LockHolder> Holders { get; init; } = [];
 

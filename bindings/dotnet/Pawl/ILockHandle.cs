@@ -72,7 +72,7 @@ public interface ILockHandle : IDisposable, IAsyncDisposable
     /// <exception cref="LockLostException">
     /// The lock is lost or has reached its maximum hold time. The work must stop.
     /// </exception>
-    /// <exception cref="LockStoreException">The store failed. The previous lease is still valid.</exception>
+    /// <exception cref="LockStoreException">The extension is not confirmed. <see cref="Remaining"/> tells for how long the lock is still held.</exception>
     /// <exception cref="LockUsageException">The store cannot extend a lease, or the lock has several names.</exception>
     /// <exception cref="ObjectDisposedException">The handle was disposed.</exception>
     Task ExtendAsync(TimeSpan lease);

@@ -90,6 +90,18 @@ public sealed class ScheduledJobTests : IAsyncDisposable
     }
 
     [Fact]
+    public async Task AnotherHoldOfTheRecordsOwnerDelaysTheRun()
+    {
+        ILockHandle? leftOver = null; // as from an acquire whose reply was lost
+        afterRecordGrant = async () => leftOver = await app.Locks.AcquireAsync(granted.Last() with { MinHold = null });
+        await BecomeDueAsync();
+        await Eventually(() => app.Log.Named("JobDelayed").Any() || Outcome is not null);
+        Assert.Equal(0, runs);
+        await leftOver!.DisposeAsync();
+        await ExpectAsync("JobFinished", runs: 1);
+    }
+
+    [Fact]
     public async Task AGrantAfterAnotherRecordCouldHaveExpiredStartsNothing()
     {
         afterRecordGrant = () => Task.Run(() => clock.Advance(TimeSpan.FromMinutes(30)));

@@ -52,7 +52,10 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     /// </summary>
     public bool OutlivesWork { get; set; }
 
-    /// <summary>True once the store has replied that it has released the lock.</summary>
+    /// <summary>True once the store has confirmed that this release has ended the owner's last hold.</summary>
+    public bool HasReleasedLastHold { get; private set; }
+
+    /// <summary>True once the release has succeeded, even if the owner has other holds.</summary>
     public bool IsReleaseConfirmed { get; private set; }
 
     private string MaxHoldAdvice => OutlivesWork ? Log.LongScopeAdvice : Log.SlowWorkAdvice;
@@ -409,6 +412,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         var call = NativeCall.Start(provider.Client.Pointer, pointer, StartRelease);
         var result = blocking ? call.Result : await call.ConfigureAwait(false);
         IsReleaseConfirmed = result.Code >= Native.OK;
+        HasReleasedLastHold = result.Code == Native.OK;
         if (Result.LossReason(result.Code) is { } reason)
             RecordLoss(reason);
         else if (result.Code is < 0 and not Native.ECLOSED)
