@@ -2,6 +2,11 @@
 using Pawl;
 using Pawl.Scheduling;
 
+if (args is ["instances"])
+{
+    Instances.Run();
+    return;
+}
 var builder = WebApplication.CreateSlimBuilder(args);
 var settings = builder.Configuration;
 builder.Logging.AddFilter("Microsoft", LogLevel.Warning).AddFilter("Pawl.Scheduling", LogLevel.Debug);
