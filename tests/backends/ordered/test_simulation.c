@@ -29,6 +29,8 @@ struct job {
     char owner[PAWLI_ID_LEN + 1];
     bool shares_owner;
     int64_t work_ns;
+    bool extends;                    /* its first renewal is an extend, soon after the grant */
+    void (*detach)(struct job *job); /* optional: ends its work in place of a release */
     void (*after_release)(struct job *job);
 
     enum { ACQUIRING, HOLDING, ENDED } state;
@@ -40,6 +42,12 @@ struct job {
     bool was_renewed;
     int64_t valid_until_ns; /* on the server's clock */
     struct pawli_grant grant;
+    int64_t min_hold_end_ns; /* on the server's clock */
+    bool is_by_text;         /* it only releases the hold that another job has detached */
+    bool was_deleted;        /* the store lacked its hold before the release */
+    bool release_has_failed;
+    /* What the store has shown at some step of the job's life. */
+    bool saw_competitor, saw_revoke, saw_min_hold;
     int release_result;
     struct pawli_timer work_timer, renewal_timer;
     struct pawli_renewal renewal;
@@ -92,9 +100,14 @@ static int64_t deadline_ns(const struct job *job, int64_t sent_ns, int64_t ttl_m
     return sent_ns + (world.frozen_ns - frozen_ns) + ttl_ms * MS;
 }
 
+static int64_t server_ns(void)
+{
+    return world.now_ns + world.frozen_ns;
+}
+
 static bool believes_it_holds(const struct job *job)
 {
-    return job->state == HOLDING && world.now_ns + world.frozen_ns < job->valid_until_ns;
+    return job->state == HOLDING && server_ns() < job->valid_until_ns;
 }
 
 static bool is_undisturbed(const struct job *job)
@@ -121,6 +134,42 @@ static bool is_at_front(const struct job *job)
     return false;
 }
 
+static bool is_listed(const struct pawli_hold *hold)
+{
+    struct pawli_record record;
+
+    for (size_t i = 0; i < world.queue_len; i++)
+        if (pawli_record_parse(world.queue[i].value, &record) &&
+            pawli_record_has_hold(&record, hold->id))
+            return true;
+    return false;
+}
+
+/* Returns the entry that got the lock with @token and fills in its record, or returns NULL. */
+static const struct pawli_entry *find_entry(uint64_t token, struct pawli_record *ret_record)
+{
+    for (size_t i = 0; i < world.queue_len; i++)
+        if ((uint64_t)world.queue[i].created == token &&
+            pawli_record_parse(world.queue[i].value, ret_record))
+            return &world.queue[i];
+    return NULL;
+}
+
+/* Records the facts that a later result can claim. They may no longer hold when it arrives. */
+static void observe_store(struct job *job)
+{
+    struct pawli_record record;
+    const struct pawli_entry *entry = find_entry(job->token, &record);
+
+    if (!job->saw_competitor)
+        job->saw_competitor = world.queue_len > 0 && !is_at_front(job);
+    if (entry == NULL)
+        return;
+    job->saw_revoke |= record.revoked;
+    job->saw_min_hold |=
+        record.n_holds == 0 && server_ns() + (entry->remaining_ms + 1) * MS >= job->min_hold_end_ns;
+}
+
 /* An owner's clients write the same entry, and each grant to one of them makes the others read it
  * again. That is progress, so the time limit of a wake-up counts from the last such conflict. */
 static bool has_just_lost_a_race(const struct job *job)
@@ -136,6 +185,7 @@ static int64_t *relies_on_poll_until_ns(const struct job *job)
 static void check_step(void)
 {
     FOR_EACH (struct job, job, &jobs, link) {
+        observe_store(job);
         if (is_deferred(job)) {
             CHECK(pawli_admission_makes_progress(&job->admission), "a local queue makes progress");
             CHECK(world.now_ns <= job->hold.deadline_ns, "a deferred waiter times out on time");
@@ -149,6 +199,40 @@ static void check_step(void)
             job->at_front_ns = world.now_ns;
         else if (!has_just_lost_a_race(job) && world.now_ns > *relies_on_poll_until_ns(job))
             CHECK(world.now_ns - job->at_front_ns < WAKE_UP_NS, "a waiter is woken promptly");
+    }
+}
+
+static bool is_observed(const struct job *job)
+{
+    return world.check == check_step && job->hold.name == world.name;
+}
+
+static void check_loss(const struct job *job, int reason)
+{
+    if (job->state != HOLDING || !is_observed(job))
+        return;
+    if (reason == PAWL_ELOST_REVOKED)
+        CHECK(job->saw_revoke || !is_at_front(job), "only a revoked lock is reported as revoked");
+    else
+        CHECK(!is_at_front(job), "a lock that is reported as lost is gone");
+}
+
+static void check_release(const struct job *job, int result, int hold_count)
+{
+    struct pawli_record record;
+    bool has_holds = find_entry(job->token, &record) != NULL && record.n_holds > 0;
+
+    CHECK(!is_listed(&job->hold), "a confirmed release has taken effect");
+    if (result == PAWL_ENOTHELD) {
+        CHECK(job->was_deleted || job->release_has_failed || server_ns() >= job->valid_until_ns,
+              "the first release of a held lock finds its hold");
+        return;
+    }
+    CHECK(result == (hold_count > 0 ? PAWL_STILL_HELD : 0), "a release agrees with its count");
+    CHECK(result != 0 || !has_holds, "an owner has no hold after its last release");
+    if (result == 0 && server_ns() < job->min_hold_end_ns && is_observed(job)) {
+        CHECK(job->saw_min_hold || job->saw_revoke, "a confirmed minimum hold was stored");
+        world.n_occurred[DID_MIN_HOLD]++;
     }
 }
 
@@ -190,9 +274,10 @@ static void release(struct job *job, int lost)
     if (job->state != HOLDING)
         return;
     job->state = ENDED;
+    job->was_deleted = !is_listed(&job->hold);
     run.n_losses += lost != 0;
     pawli_ordered_release(&job->client->store.base, &job->hold, lost,
-                          world.now_ns + job->hold.lease_ms * MS);
+                          world.now_ns + (job->extends ? LEASE_MS : job->hold.lease_ms) * MS);
     if (job->after_release != NULL)
         job->after_release(job);
 }
@@ -205,6 +290,8 @@ static void end_work(struct pawli_timer *timer)
         job->admission.resume(&job->admission, PAWL_ECANCELED, NULL);
     else if (job->state == ACQUIRING)
         pawli_ordered_cancel(&job->client->store.base, &job->hold, PAWL_ECANCELED);
+    else if (job->detach != NULL && believes_it_holds(job))
+        job->detach(job);
     else
         release(job, believes_it_holds(job) ? 0 : PAWL_ELOST_EXPIRED);
 }
@@ -218,6 +305,12 @@ static void renew(struct pawli_timer *timer)
         return;
     }
     run.n_renewals++;
+    if (job->extends && !job->was_renewed) {
+        job->renewal.lease_ms = LEASE_MS;
+        assert_int_equal(pawli_ordered_extend(&job->client->store.base, &job->renewal), 0);
+        return;
+    }
+    job->renewal.is_extend = false;
     job->renewal.lease_ms = job->hold.lease_ms;
     assert_int_equal(pawli_ordered_renew(&job->client->store.base, &job->renewal), 0);
 }
@@ -229,12 +322,31 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
 
     (void)detail;
     job->was_renewed |= result == 0;
+    world.n_occurred[renewal->is_extend ? DID_EXTEND : DID_RENEW] += result == 0;
+    if (result == 0 && renewal->is_extend)
+        CHECK(ttl_ms >= LEASE_MS, "an extend gets its full lease");
     if (result == 0 && believes_it_holds(job) &&
         deadline_ns(job, sent_ns, ttl_ms) > job->valid_until_ns)
         job->valid_until_ns = deadline_ns(job, sent_ns, ttl_ms);
-    if (pawl_is_lost(result))
+    if (pawl_is_lost(result)) {
+        check_loss(job, result);
         release(job, result);
+    }
     world_after(result == 0 ? ttl_ms * MS / 3 : 100 * MS, &job->renewal_timer, renew);
+}
+
+static void count_acquire(const struct pawli_hold *hold, int result,
+                          const struct pawli_grant *grant)
+{
+    world.n_occurred[hold->try_once ? DID_BUSY_TRY : DID_TIME_OUT] += result == PAWL_EBUSY;
+    world.n_occurred[DID_CANCEL] += result == PAWL_ECANCELED;
+    if (result != 0)
+        return;
+    world.n_occurred[DID_EXCLUSIVE] += hold->mode == PAWL_MODE_EXCLUSIVE;
+    world.n_occurred[DID_SHARED] += hold->mode == PAWL_MODE_SHARED;
+    world.n_occurred[DID_SEMAPHORE] += hold->mode == PAWL_MODE_SEMAPHORE;
+    world.n_occurred[DID_REENTRY] += grant->hold_count > 1;
+    world.n_occurred[DID_FIXED_LEASE] += (hold->flags & PAWL_NO_RENEW) != 0;
 }
 
 static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_grant *grant,
@@ -254,17 +366,24 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
     run.n_overloaded += result == PAWL_ENOTREADY && strstr(detail, "overloaded") != NULL;
     if (result == PAWL_EBUSY && !hold->try_once)
         CHECK(cut_ns == 0 || world.now_ns - cut_ns < 1000 * MS, "an outage is never busy");
+    /* After lost messages, a waiter can time out behind an outdated copy of the queue. */
+    if (result == PAWL_EBUSY && is_observed(job) && (hold->try_once || is_undisturbed(job)))
+        CHECK(job->saw_competitor, "a lock that is reported as busy was not free");
+    count_acquire(hold, result, grant);
     if (result != 0)
         return;
     run.n_grants++;
     job->token = grant->token;
     job->grant = *grant;
+    if (grant->hold_count == 1) /* the minimum hold of a re-entry counts from an earlier grant */
+        job->min_hold_end_ns = server_ns() + hold->min_hold_ms * MS;
     job->valid_until_ns = deadline_ns(job, grant->sent_ns, grant->ttl_ms);
     job->renewal = (struct pawli_renewal){ .hold = hold, .token = job->token, .done = on_renewed };
     if (hold->name == world.name)
         check_grant(job);
     world_after(job->work_ns, &job->work_timer, end_work);
-    world_after(grant->ttl_ms * MS / 3, &job->renewal_timer, renew);
+    world_after(job->extends ? job->work_ns / 10 : grant->ttl_ms * MS / 3, &job->renewal_timer,
+                renew);
 }
 
 static void on_waiting(struct pawli_hold *hold)
@@ -282,31 +401,26 @@ static void on_waiting(struct pawli_hold *hold)
 
 static void on_lost(struct pawli_hold *hold, int reason)
 {
+    check_loss(job_of(hold), reason);
     release(job_of(hold), reason);
 }
 
 static void on_release_failed(struct pawli_hold *hold, int error, const char *detail)
 {
-    (void)hold, (void)error, (void)detail;
+    struct job *job = job_of(hold);
+
+    (void)detail;
+    CHECK(pawli_is_error(error) && !is_undisturbed(job), "a release fails only after a fault");
+    job->release_has_failed = true;
 }
 
 static void on_released(struct pawli_hold *hold, int result, int hold_count)
 {
-    (void)hold_count;
-    job_of(hold)->release_result = result;
-    CHECK(!is_at_front(job_of(hold)) || world.settings.has_late_writes,
-          "a confirmed release has taken effect");
-}
+    struct job *job = job_of(hold);
 
-static bool is_listed(const struct pawli_hold *hold)
-{
-    struct pawli_record record;
-
-    for (size_t i = 0; i < world.queue_len; i++)
-        if (pawli_record_parse(world.queue[i].value, &record) &&
-            pawli_record_has_hold(&record, hold->id))
-            return true;
-    return false;
+    job->release_result = result;
+    check_release(job, result, hold_count);
+    world.n_occurred[job->is_by_text ? DID_RELEASE_BY_TEXT : DID_RELEASE] += result == 0;
 }
 
 /* When a writer gives up, its owner's entry becomes shared, and may then join the readers. A client
@@ -396,6 +510,7 @@ static struct job *job_arrive(struct job *job)
         (struct pawli_admission){ .hold = &job->hold, .may_reenter = true, .resume = on_resumed };
     pawli_list_append(&jobs, &job->link);
     run.n_unfinished++;
+    world.n_occurred[DID_DEFER] += pawli_admission_is_full(engine_of(job), &job->hold);
     if (pawli_admission_is_full(engine_of(job), &job->hold))
         assert_int_equal(pawli_admission_defer(engine_of(job), &job->admission), 0);
     else
@@ -444,6 +559,34 @@ static void stop(void)
 
 /* ---- Random runs ---- */
 
+/* Leaves the hold to expire, or lets a random client release it by its text. */
+static void detach(struct job *job)
+{
+    struct job *releaser;
+
+    job->state = ENDED;
+    run.may_leave_entries = true;
+    world.n_occurred[DID_DETACH]++;
+    pawli_ordered_detach(&job->client->store.base, &job->hold);
+    if (world.settings.has_sessions || one_in(4))
+        return;
+    releaser = job_new((int)sim_below(&world.rng, world.settings.n_clients), 0, 0);
+    memcpy(releaser->owner, job->owner, sizeof job->owner);
+    memcpy(releaser->hold.id, job->hold.id, sizeof job->hold.id);
+    releaser->hold.min_hold_ms = job->hold.min_hold_ms;
+    releaser->state = ENDED;
+    releaser->is_by_text = true;
+    releaser->token = job->token;
+    releaser->valid_until_ns = job->valid_until_ns;
+    /* The releasing client counts from the last write before the grant. */
+    if (job->min_hold_end_ns != 0)
+        releaser->min_hold_end_ns = job->grant.sent_ns + (job->hold.min_hold_ms - 2) * MS;
+    pawli_list_append(&jobs, &releaser->link);
+    run.n_unfinished++;
+    assert_int_equal(pawli_ordered_release_detached(&releaser->client->store.base, &releaser->hold),
+                     0);
+}
+
 static void start_random_job(int limit, bool has_readers)
 {
     int client = (int)sim_below(&world.rng, world.settings.n_clients);
@@ -464,7 +607,10 @@ static void start_random_job(int limit, bool has_readers)
     if (one_in(8))
         job->hold.flags = PAWL_NO_RENEW;
     if (has_leases && one_in(12))
-        job->hold.min_hold_ms = 500;
+        job->hold.min_hold_ms = one_in(3) ? 1500 : 500;
+    job->extends = has_leases && one_in(8);
+    if (world.seed % 11 < 3 && one_in(8)) /* the other runs check that no entry is left behind */
+        job->detach = detach;
     if (one_in(8))
         world_after(between(1, 1000) * MS, &job->work_timer, end_work); /* cancels */
     job_start(job);
@@ -493,18 +639,52 @@ static void add_to_crowd(int limit, bool has_readers)
     }
 }
 
+struct query_call {
+    struct pawli_query query;
+    uint64_t token; /* of the first holder when the call began, or 0 */
+};
+
+/* Returns false if the first holder at the start of the query is gone. */
+static bool find_first_holder(struct pawli_query *query, struct pawli_record *ret_record)
+{
+    return find_entry(PAWLI_CONTAINER(query, struct query_call, query)->token, ret_record) != NULL;
+}
+
 static void on_revoked(struct pawli_query *query, int result, const char *detail)
 {
-    (void)query, (void)result, (void)detail;
+    struct pawli_record record;
+
+    (void)detail;
+    world.n_occurred[DID_REVOKE] += result == 0;
+    if (!pawli_is_error(result) && find_first_holder(query, &record))
+        CHECK(result == 0 && record.revoked, "a confirmed revoke has taken effect");
+}
+
+static void on_inspected(struct pawli_query *query, int result, const char *detail)
+{
+    struct pawli_record record;
+
+    (void)detail;
+    world.n_occurred[DID_INSPECT] += result == 0;
+    if (!pawli_is_error(result) && find_first_holder(query, &record))
+        CHECK(result == 0 && strcmp(query->info->holders[0]->owner, record.owner) == 0,
+              "inspect shows the holder");
+    pawl_lock_info_free(query->info);
+}
+
+static void start_query(struct client *client, enum pawli_query_kind kind,
+                        void (*done)(struct pawli_query *query, int result, const char *detail))
+{
+    struct query_call *call = world_alloc(sizeof *call);
+
+    call->query = (struct pawli_query){ .kind = kind, .name = world.name, .done = done };
+    call->token = world.queue_len > 0 ? (uint64_t)world.queue[0].created : 0;
+    assert_int_equal(pawli_ordered_query(&client->store.base, &call->query), 0);
 }
 
 static void revoke_holders(struct client *client)
 {
-    struct pawli_query *query = world_alloc(sizeof *query);
-
-    *query =
-        (struct pawli_query){ .kind = PAWLI_QUERY_REVOKE, .name = world.name, .done = on_revoked };
-    assert_int_equal(pawli_ordered_query(&client->store.base, query), 0);
+    start_query(client, PAWLI_QUERY_REVOKE, on_revoked);
 }
 
 static void freeze(int64_t duration_ns)
@@ -547,6 +727,43 @@ static struct settings settings_for(struct settings base, uint64_t seed)
 
 #define DEFAULT_SEEDS 60
 
+static void check_coverage(struct settings base, const int64_t n_occurred[N_OCCURRENCES])
+{
+    bool has_leases = !base.has_sessions, is_lossy = base.loss_ppm > 0;
+    const struct {
+        const char *name;
+        bool is_supported;
+    } expected[N_OCCURRENCES] = {
+        [DID_EXCLUSIVE] = { "exclusive lock", true },
+        [DID_SHARED] = { "shared lock", true },
+        [DID_SEMAPHORE] = { "semaphore", true },
+        [DID_REENTRY] = { "re-entry", true },
+        [DID_FIXED_LEASE] = { "lock without renewal", true },
+        [DID_BUSY_TRY] = { "try of a busy lock", true },
+        [DID_TIME_OUT] = { "wait that timed out", true },
+        [DID_CANCEL] = { "canceled wait", true },
+        [DID_DEFER] = { "wait inside the client", true },
+        [DID_RENEW] = { "renewal", true },
+        [DID_RELEASE] = { "release", true },
+        [DID_DETACH] = { "detach", true },
+        [DID_INSPECT] = { "inspect", true },
+        [DID_PARTITION] = { "partition", true },
+        [DID_EXTEND] = { "extend", has_leases },
+        [DID_MIN_HOLD] = { "release within a minimum hold time", has_leases },
+        [DID_RELEASE_BY_TEXT] = { "release by text", has_leases },
+        [DID_EXPIRE_SESSION] = { "expired session", !has_leases },
+        [DID_REVOKE] = { "revoke", is_lossy },
+        [DID_FREEZE] = { "freeze", is_lossy },
+        [DID_LOSE_REQUEST] = { "lost request", is_lossy },
+        [DID_LOSE_REPLY] = { "lost reply", is_lossy },
+        [DID_WRITE_LATE] = { "late write", is_lossy && has_leases },
+    };
+
+    for (int i = 0; i < N_OCCURRENCES; i++)
+        if (expected[i].is_supported && n_occurred[i] == 0)
+            fail_msg("never occurred: %s", expected[i].name);
+}
+
 static void run_seeds(struct settings base)
 {
     const char *first = getenv("PAWL_SIM_FIRST_SEED");
@@ -555,6 +772,7 @@ static void run_seeds(struct settings base)
     uint64_t end = seed + n_seeds;
     int n_grants = 0, n_losses = 0;
     int64_t n_reused_leases = 0, n_skipped_alive = 0, n_spared_dead = 0;
+    int64_t n_occurred[N_OCCURRENCES] = { 0 };
 
     for (; seed < end; seed++) {
         start(seed, settings_for(base, seed));
@@ -565,6 +783,8 @@ static void run_seeds(struct settings base)
                 add_to_crowd(limit, seed % 3 == 1);
             if (one_in(8))
                 inject_fault(base.loss_ppm > 0);
+            if (one_in(16))
+                start_query(world.clients, PAWLI_QUERY_INSPECT, on_inspected);
             if (!one_in(2))
                 world_run(between(1, one_in(10) ? 4000 : 300) * MS);
         }
@@ -574,12 +794,15 @@ static void run_seeds(struct settings base)
         n_reused_leases += world.n_reused_leases;
         n_skipped_alive += world.n_skipped_alive;
         n_spared_dead += world.n_spared_dead;
+        for (int i = 0; i < N_OCCURRENCES; i++)
+            n_occurred[i] += world.n_occurred[i];
     }
     print_message("%d grants, %d losses\n", n_grants, n_losses);
     /* The remaining checks show that the seeds have reached the rare cases. A replay of a few seeds
      * need not reach them. */
     if (n_seeds < DEFAULT_SEEDS)
         return;
+    check_coverage(base, n_occurred);
     assert_true(n_grants > 500 && n_losses > 0);
     assert_true(base.has_sessions || base.skips_waiters || n_reused_leases > 100);
     assert_true(base.lie_ppm == 0 || (n_skipped_alive > 0 && n_spared_dead > 0));
@@ -913,6 +1136,28 @@ static void lone_waiter_checks_the_store_despite_a_recent_reply(void **state)
     run_until(deadline_ns - 300 * MS);
     assert_true(world.clients[1].store.replied_ns > replied_ns);
     stop();
+}
+
+static void minimum_hold_is_confirmed_after_a_lost_reply_only_if_it_is_stored(void **state)
+{
+    (void)state;
+    for (int is_deleted = 0; is_deleted < 2; is_deleted++) {
+        start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS });
+        struct job *job = enqueue(0, NULL);
+        job->hold.min_hold_ms = 10000;
+        job->client->reply_delay_ns = 300 * MS;
+        release(job, 0);
+        world_run(100 * MS);
+        client_cut(job->client);
+        if (is_deleted)
+            world_delete(&world.queue[0]);
+        world_run(300 * MS);
+        client_heal(job->client);
+        world_run(2000 * MS);
+        assert_true(job->release_has_failed && run.n_unfinished == 0);
+        assert_int_equal(job->release_result, is_deleted ? PAWL_ENOTHELD : 0);
+        stop();
+    }
 }
 
 static void wait_that_times_out_during_the_owners_minimum_hold_is_finished(void **state)
@@ -1430,6 +1675,7 @@ int main(void)
         cmocka_unit_test(renewal_after_a_loss_does_not_use_the_owners_next_entry),
         cmocka_unit_test(handoff_after_a_long_wait_has_the_full_lease),
         cmocka_unit_test(wait_timeout_does_not_interrupt_the_write_after_a_handoff),
+        cmocka_unit_test(minimum_hold_is_confirmed_after_a_lost_reply_only_if_it_is_stored),
         cmocka_unit_test(wait_that_times_out_during_the_owners_minimum_hold_is_finished),
         cmocka_unit_test(new_waiter_is_told_to_wait_only_after_a_recent_reply),
         cmocka_unit_test(frozen_waiter_is_not_granted_an_expired_entry),

@@ -449,6 +449,7 @@ static void expire_session(struct client *client)
         if (find_node(world.queue[i].key)->session == client->session)
             world_delete(&world.queue[i]);
     client->has_expired = true;
+    world.n_occurred[DID_EXPIRE_SESSION]++;
     observe();
 }
 
@@ -547,11 +548,14 @@ static int submit(struct pawli_ordered_store *store, struct pawli_ordered_reques
             server.busy_until_ns = world.now_ns + arrival_ns;
         arrival_ns = (server.busy_until_ns += world.settings.service_ns) - world.now_ns;
     }
+    world.n_occurred[DID_LOSE_REPLY] += message->loses_reply;
     if (is_lost()) {
+        world.n_occurred[DID_LOSE_REQUEST]++;
         world_after(TIMEOUT_NS, &message->reply, deliver_reply);
         if (!world.settings.has_late_writes || request->op == PAWLI_ORDERED_CREATE)
             return 0;
         message->loses_reply = true;
+        world.n_occurred[DID_WRITE_LATE] += request->value != NULL;
         arrival_ns = sim_between(&world.rng, TIMEOUT_NS, 8 * TIMEOUT_NS);
     }
     world_after(arrival_ns, &message->arrival, deliver_request);
@@ -603,6 +607,7 @@ void client_cut(struct client *client)
     if (client->cut_ns == 0)
         client->cut_ns = world.now_ns;
     client->was_cut = true;
+    world.n_occurred[DID_PARTITION]++;
 }
 
 void client_heal(struct client *client)
@@ -629,6 +634,7 @@ void world_freeze(int64_t duration_ns)
      * would have the same time as one from after it. */
     world.now_ns++;
     world.frozen_ns += duration_ns;
+    world.n_occurred[DID_FREEZE]++;
     observe();
     if (!world.settings.has_sessions || duration_ns < world.settings.session_ms * MS)
         return;

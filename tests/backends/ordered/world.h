@@ -51,6 +51,34 @@ struct client {
     struct shared_lease leases[2];          /* the latest ones */
 };
 
+/* The calls, kinds of lock and faults that the random runs must contain. */
+enum occurrence {
+    DID_EXCLUSIVE,
+    DID_SHARED,
+    DID_SEMAPHORE,
+    DID_REENTRY,
+    DID_FIXED_LEASE,
+    DID_BUSY_TRY,
+    DID_TIME_OUT,
+    DID_CANCEL,
+    DID_DEFER,
+    DID_RENEW,
+    DID_RELEASE,
+    DID_DETACH,
+    DID_INSPECT,
+    DID_PARTITION,
+    DID_EXTEND,
+    DID_MIN_HOLD,
+    DID_RELEASE_BY_TEXT,
+    DID_EXPIRE_SESSION,
+    DID_REVOKE,
+    DID_FREEZE,
+    DID_LOSE_REQUEST,
+    DID_LOSE_REPLY,
+    DID_WRITE_LATE,
+    N_OCCURRENCES
+};
+
 struct world {
     struct settings settings;
     uint64_t seed;
@@ -70,6 +98,7 @@ struct world {
     void (*check)(void); /* called after every step */
     /* A ZooKeeper watch is a request, and so is the start of an etcd watch. */
     int64_t n_requests, n_listed_entries, n_events;
+    int64_t n_occurred[N_OCCURRENCES];
     int64_t n_reused_leases;
     int64_t n_skipped_alive, n_spared_dead; /* the wrong results of the check for a dead client */
 };
