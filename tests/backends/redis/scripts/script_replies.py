@@ -33,6 +33,7 @@ FIELDS = {
     ("release", "PAWL_OK"): "holds notification",
     ("release", "PAWL_STILL_HELD"): "holds notification",
     ("release", "PAWL_ENOTHELD"): "holds notification",
+    ("release", "PAWL_EUNCONFIRMED"): "holds notification",
     ("renew", "PAWL_OK"): "locks*",
     ("vote", "PAWL_OK"): "token holds ttl_ms lifetime_left_ms",
     ("vote", "PAWL_EBUSY"): "token foreign_ttl_ms?",
@@ -83,6 +84,7 @@ Queued = partial(Expected, "QUEUED")
 StaleToken = partial(Expected, "STALE_TOKEN")
 Busy = partial(Expected, "PAWL_EBUSY")
 NotHeld = partial(Expected, "PAWL_ENOTHELD")
+Unconfirmed = partial(Expected, "PAWL_EUNCONFIRMED")
 NotLocked = partial(Expected, "PAWL_ENOTLOCKED")
 NotReady = partial(Expected, "PAWL_ENOTREADY")
 LostTaken = partial(Expected, "PAWL_ELOST_TAKEN")

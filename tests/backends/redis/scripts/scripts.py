@@ -106,9 +106,9 @@ class Scripts:
         return self.send_acquire(entry, **options)
 
     def release_all(
-        self, entries, *, subscriber="", min_hold_ms=0, tombstone_until_us=0, successor=""
+        self, entries, *, subscriber="", min_hold_ms=0, tombstone_until_us=0, successor="", token=0
     ):
-        fields = (subscriber, 0, min_hold_ms, tombstone_until_us, successor)
+        fields = (subscriber, 0, min_hold_ms, tombstone_until_us, successor, token)
         return self.run_batch("release", self.keys(), fields, entries)
 
     def release(self, *, hold=1, owner=ME, entry=None, **options):

@@ -73,6 +73,7 @@ def test_only_a_restore_may_use_an_old_token(node):
     node.release()
     for action in ACQUIRES:
         assert node.vote(action, token=10) == StaleToken(counter=10)
+    assert node.vote("ACQUIRE", token=7) == StaleToken(counter=10)
     assert node.vote("ACQUIRE", token=11) == Ok(token=11)
 
 
