@@ -296,6 +296,16 @@ TEST(detached_permit_keeps_its_min_hold)
     EXPECT(try_acquire(client_a, permit(NULL, 1)), PAWL_EBUSY);
 }
 
+TEST(min_hold_of_a_reentry_applies_after_the_last_release)
+{
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    struct pawl_lock *outer = acquire(client_a, options_for(owner));
+    EXPECT(release(acquire(client_a, with_min_hold(options_for(owner), LONG_MIN_HOLD_MS))),
+           PAWL_STILL_HELD);
+    EXPECT(release(outer), PAWL_OK);
+    EXPECT(try_acquire(client_b, options_for(NULL)), PAWL_EBUSY);
+}
+
 TEST(min_hold_of_a_reentry_counts_from_the_first_grant)
 {
     enum { MIN_HOLD_MS = 1000 };

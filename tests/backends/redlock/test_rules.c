@@ -666,19 +666,33 @@ CASE(sibling_inherits_the_nodes_of_a_released_hold)
     assert_copies("");
 }
 
-CASE(last_sibling_applies_the_longest_minimum_hold)
+CASE(last_sibling_stores_the_minimum_hold)
 {
     struct lock *locks[] = { hold(), hold(), hold() };
 
-    locks[0]->hold->min_hold_ms = LEASE_MS;
     for (size_t i = 0; i < N_OF(locks); i++) {
         cancel(acquire(0));
         deliver_all();
+        locks[i]->hold->min_hold_ms = LEASE_MS;
         release(locks[i]);
         deliver_all();
         assert_int_equal(locks[i]->n_left, 2 - i);
     }
     assert_copies("abc");
+}
+
+CASE(node_with_another_hold_does_not_confirm_a_minimum_hold)
+{
+    struct lock *lock = hold();
+
+    lock->hold->min_hold_ms = LEASE_MS;
+    release(lock);
+    deliver("a");
+    inject("b", (struct pawli_reply){ .code = PAWL_STILL_HELD, .count = 1 });
+    advance_ms(STRAGGLER_MS);
+    assert_int_equal(lock->released, NO_RESULT);
+    deliver("c");
+    assert_int_equal(lock->released, 0);
 }
 
 CASE(replace_is_followed_by_a_release_if_the_hold_may_remain)
@@ -1354,7 +1368,8 @@ int main(void)
         TEST(acquire_that_is_resent_after_its_release_is_released_again),
         TEST(unsent_acquire_is_withdrawn),
         TEST(sibling_inherits_the_nodes_of_a_released_hold),
-        TEST(last_sibling_applies_the_longest_minimum_hold),
+        TEST(last_sibling_stores_the_minimum_hold),
+        TEST(node_with_another_hold_does_not_confirm_a_minimum_hold),
         TEST(replace_is_followed_by_a_release_if_the_hold_may_remain),
         TEST(release_of_a_lost_hold_still_counts_its_sibling),
         TEST(equal_token_alone_does_not_make_a_sibling),

@@ -16,6 +16,7 @@ from python_binding import is_free, pawl, run_python
 
 import stores
 from cases import await_true
+from proxy import Proxy
 from stores.redis import RedisServer
 from stores.redlock import Redlock
 
@@ -126,6 +127,28 @@ def test_fixed_lease_ends_unless_extended(client):
     await_true(lambda: not expiring.held, "the end of the lease")
     with pytest.raises(pawl.LockLost):
         expiring.extend(120)
+
+
+def test_extend_reports_a_lease_that_ends_in_an_outage(redis):
+    with Proxy(redis.socket) as proxy, pawl.Client(proxy.url + "?command_timeout=4s") as client:
+        handle = client.lock("k", renew=False, lease=2).acquire()
+        proxy.partitioned = True
+        with pytest.raises(pawl.LockLost):
+            handle.extend(120)
+        proxy.partitioned = False
+        proxy.cut()
+
+
+def test_extend_reports_a_loss_while_its_result_waits_for_the_event_loop(client):
+    async def extend_and_block_the_loop(handle):
+        extend = asyncio.create_task(handle.extend_async(2))
+        await asyncio.sleep(0)
+        await_true(lambda: not handle.held, "the end of the lease")
+        await extend
+
+    handle = client.lock("k", renew=False, lease=2).acquire()
+    with pytest.raises(pawl.LockLost):
+        asyncio.run(extend_and_block_the_loop(handle))
 
 
 def test_errors_are_typed_and_an_outage_is_not_busy(client, redis):
