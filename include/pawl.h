@@ -686,8 +686,13 @@ int pawl_lock_acquire(struct pawl_client *client, const char *name,
  * After a store error the release is retried in the background. The handle stays valid until
  * pawl_lock_free().
  *
- * @retval PAWL_OK         The owner no longer holds the lock.
- * @retval PAWL_STILL_HELD The owner has other holds on the lock.
+ * PAWL_OK does not prove that the lock was held until now. If a reply was lost, or the store is in
+ * a recovery period, a missing lock counts as released, even if an operator had freed it. But
+ * within the minimum hold time, the result is an error unless the store confirms the release.
+ *
+ * @retval PAWL_OK         The owner no longer holds the lock. The minimum hold time applies, unless
+ *                         the lock was revoked.
+ * @retval PAWL_STILL_HELD The owner had other holds on the lock. They may be lost by now.
  * @retval PAWL_ENOTHELD   This handle was already released.
  * @retval PAWL_ELOST_*    The lock was lost before the release.
  * @note Thread-safe. Protocol: docs/protocol.md, "Release".
@@ -863,7 +868,7 @@ int pawl_lock_detach(struct pawl_lock *lock, char *text, size_t size);
  * @param client Must use the same store and prefix as the client that detached the hold.
  * @param name   The expected lock name, or NULL to accept the name in text.
  * @param text   Output of pawl_lock_detach().
- * @retval PAWL_OK             The hold was released.
+ * @retval PAWL_OK             The hold was released, or a recovering server does not have it.
  * @retval PAWL_STILL_HELD     The hold was released, and its owner has other holds.
  * @retval PAWL_ENOTHELD       The hold was released before, has expired, or has another name.
  * @retval PAWL_EINDETERMINATE The store did not reply. The hold may have been released.

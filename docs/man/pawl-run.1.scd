@@ -80,6 +80,7 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 # ENVIRONMENT
 
 PAWL_DEADLINE is the Unix time at which the job will receive SIGTERM, or empty if there is no limit.
+With *--no-renew*, SIGTERM comes earlier if a slow or failing store has used up a part of the lease.
 PAWL_OUTER lists enclosing runs. Without --pass-url, pawl removes the password from PAWL_URL and
 unsets the variables that --password-env and the URL name as password sources.
 REDIS_URL belongs to the job and is passed unchanged.
