@@ -6,13 +6,14 @@ until one of them has ended the transaction.
 """
 
 import contextlib
+import copy
 import functools
+import sys
 import threading
 from collections.abc import Callable
 from typing import Any
 
 from ._errors import LockLost
-from ._hold import Hold, check_unreleased
 from ._owner import Owner
 
 _ATTRIBUTE = "_pawl_transaction"
@@ -22,15 +23,15 @@ class Transaction:
     """The locks of one open Django transaction. Like its connection, it belongs to one thread.
 
     Attributes:
-        holds: The locks that the transaction relies on. If one of them is known to be lost at the
-            commit, the transaction is rolled back instead.
+        loss_checks: Functions that return the known loss of a lock that the transaction relies on.
+            If one of them returns a loss at the commit, the transaction is rolled back instead.
         at_end: Callbacks that run after the commit or rollback, such as releases.
         owner: The default owner for acquire_for_transaction(). With one owner, calls whose names
             overlap re-enter instead of waiting for each other.
     """
 
     def __init__(self, connection: Any) -> None:
-        self.holds: list[Hold] = []
+        self.loss_checks: list[Callable[[], LockLost | None]] = []
         self.at_end = contextlib.ExitStack()
         self.owner = Owner()
         self._connection = connection
@@ -60,12 +61,11 @@ class Transaction:
         attributes[name] = value
 
     def _commit(self, commit: Callable[[], None]) -> None:
-        try:
-            check_unreleased(self.holds)
-        except LockLost:
-            # Roll back here, because atomic() does so only if commit() raises a DatabaseError.
-            self._roll_back()
-            raise
+        for find_loss in self.loss_checks:
+            if error := find_loss():
+                # Roll back here, because atomic() does so only if commit() raises a DatabaseError.
+                self._roll_back()
+                raise error
         self._end_with(commit)
 
     def _roll_back(self) -> None:
@@ -90,3 +90,24 @@ def open_transaction(connection: Any) -> Transaction | None:
     if not connection.in_atomic_block or connection.closed_in_transaction:
         return None
     return vars(connection).get(_ATTRIBUTE) or Transaction(connection)
+
+
+def open_transactions() -> list[Transaction]:
+    """Return the calling thread's transactions on all databases, or [] without Django."""
+    connections = getattr(sys.modules.get("django.db"), "connections", None)
+    if connections is None or not sys.modules["django.conf"].settings.configured:
+        return []
+    # Skip unused databases where Django can, because their drivers need not be installed.
+    options = {"initialized_only": True} if sys.modules["django"].VERSION >= (4, 1) else {}
+    return list(filter(None, map(open_transaction, connections.all(**options))))
+
+
+def refuse_commits(error: LockLost) -> LockLost:
+    """Make the calling thread's open transactions roll back, and return `error` for raising.
+
+    If the application catches the exception inside atomic(), Django sees no failure. It would then
+    commit the work that has lost its lock.
+    """
+    for transaction in open_transactions():
+        transaction.loss_checks.append(lambda: copy.copy(error))
+    return error

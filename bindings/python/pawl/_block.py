@@ -8,13 +8,16 @@ that is bound to it. The __enter__ that follows on the same thread takes that Bl
 
 This also prevents a leaked lock if a signal handler raises before the first line of __exit__. The
 `with` statement then drops the exit function, and the callback of a weak reference to that function
-releases the lock.
+releases the lock. Any other caller may drop the exit function while its work continues, as ExitStack
+does after pop_all(). Its lock stays held: the maximum hold time ends a leak, but nothing can repair
+an early release.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
+import dis
 import functools
 import sys
 import threading
@@ -27,13 +30,18 @@ from . import _native as native
 from ._connection import call_in_loop
 from ._errors import LockLost, UsageError
 from ._frameworks import check_before_commit, refuse_in_sync_dependency, scope_that_keeps
-from ._hold import Hold, logging_late_loss
+from ._hold import Hold
 from ._request import RequestScope
 
 _Handle = TypeVar("_Handle", bound=Hold)
 
 innermost: contextvars.ContextVar[Block | None] = contextvars.ContextVar("block", default=None)
 _last_lookup = threading.local()
+# The instructions with which a `with` statement looks up __exit__, in different Python versions.
+_WITH_OPCODES = {
+    dis.opmap.get(name)
+    for name in ("SETUP_WITH", "BEFORE_WITH", "BEFORE_ASYNC_WITH", "LOAD_SPECIAL")
+}
 
 
 def current_task() -> object:
@@ -152,6 +160,10 @@ class Block:
 
         return finish()
 
+    def forget_manager(self, _: object = None) -> None:
+        """Keep a later __enter__ from taking this block, whose exit function no longer exists."""
+        self.manager = None
+
     def abandon(self, _: object = None) -> None:
         """End the block, and release its lock in the background. Repeating the call is safe."""
         self.is_open, self.manager = False, None
@@ -166,8 +178,8 @@ class TransactionBlock(Block):
     """
 
     def end(self) -> None:
-        with logging_late_loss():
-            self.leave(None)
+        self._end()
+        self.hold._release_after_commit()
 
 
 class _Exit:
@@ -178,19 +190,20 @@ class _Exit:
 
     def __get__(self, manager: BlockManager[Any] | None, _: object = None) -> Callable[..., Any]:
         block = Block(manager)
-        # The guard is a weak reference whose callback releases the lock if the exit function is
-        # dropped without being called. Only that function refers to the guard. So if both are
-        # garbage in a suspended generator, Python skips the callback, and closes the generator as
-        # usual.
+        # The guard is a weak reference whose callback runs if the exit function is dropped without
+        # being called. Only that function refers to the guard. So if both are garbage in a
+        # suspended generator, Python skips the callback, and closes the generator as usual.
         guard: list[object] = []
-        # ExitStack looks up __exit__ on the class. It gets no guard, because after pop_all() it may
-        # drop the exit function on purpose, to keep the lock.
+        caller = sys._getframe(1)
+        # Before Python 3.15, ExitStack looks up __exit__ on the class.
         if manager is None:
             function = functools.partial(self._exit, guard, block)
-            _last_lookup.on_class = (block, weakref.ref(function), id(sys._getframe(1)))
+            _last_lookup.on_class = (block, weakref.ref(function), id(caller))
         else:
             function = functools.partial(self._exit, guard, block, manager)
-            guard.append(weakref.ref(function, block.abandon))
+            is_statement = caller.f_code.co_code[caller.f_lasti] in _WITH_OPCODES
+            on_drop = block.abandon if is_statement else block.forget_manager
+            guard.append(weakref.ref(function, on_drop))
         _last_lookup.block = block
         return function
 

@@ -5,6 +5,7 @@ import re
 from typing import Any, Literal, Protocol
 
 from . import _native as native
+from ._atomic import refuse_commits
 from ._errors import LockLost, UsageError, describe
 from ._handle import Handle
 
@@ -167,4 +168,4 @@ class Fence:
             f"latest claim on {self._resource!r}"
         )
         error.names, error.reason = self._handle.names, "fenced"
-        return error
+        return refuse_commits(error)

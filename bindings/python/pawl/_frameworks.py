@@ -15,7 +15,7 @@ import sys
 from types import FrameType
 
 from . import _native as native
-from ._atomic import open_transaction
+from ._atomic import open_transactions
 from ._errors import UsageError, describe
 from ._hold import Hold
 from ._request import Middleware, RequestScope, current
@@ -98,12 +98,11 @@ def scope_that_keeps(hold: Hold) -> RequestScope | None:
 
 def check_before_commit(hold: Hold, request: RequestScope) -> None:
     """Make Django's open transactions check this lock at commit, and roll back if it is lost."""
-    if "django.db" in sys.modules and sys.modules["django.conf"].settings.configured:
-        connections = sys.modules["django.db"].connections.all()
-        for transaction in filter(None, map(open_transaction, connections)):
-            transaction.holds.append(hold)
-            if transaction not in request.transactions:
-                request.transactions.append(transaction)
+    transactions = set(open_transactions())
+    request.transactions.extend(transactions.difference(request.transactions))
+    # An async view runs on another thread than the transaction of a middleware that encloses it.
+    for transaction in request.transactions if hold._settings.guards_endpoint else transactions:
+        transaction.loss_checks.append(hold._find_loss)
 
 
 def _scope_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:

@@ -10,8 +10,9 @@ from typing import cast
 
 from . import _native as native
 from . import _request, _transaction
+from ._atomic import refuse_commits
 from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
-from ._errors import LOSS_REASONS, StoreError, UsageError, check, describe, loss
+from ._errors import LOSS_REASONS, LockLost, StoreError, UsageError, check, describe, loss
 from ._hold import Hold
 from ._names import to_text
 from ._options import LEASE, Duration
@@ -120,6 +121,8 @@ class Handle(Hold, BlockManager["Handle"]):
             yield sql
         except Exception as error:
             if translated := _transaction.translate(error, self.names):
+                if isinstance(translated, LockLost):
+                    refuse_commits(translated)
                 raise translated from error
             raise
 
@@ -199,7 +202,7 @@ class Handle(Hold, BlockManager["Handle"]):
 
     def _raise_unless_ok(self, result: int) -> None:
         if result in LOSS_REASONS:
-            raise self._loss(result)
+            raise refuse_commits(self._loss(result))
         check(result, self.names)
 
 

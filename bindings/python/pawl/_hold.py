@@ -14,6 +14,7 @@ from ctypes import byref, c_size_t
 from typing import NamedTuple, TypeVar
 
 from . import _native as native
+from ._atomic import refuse_commits
 from ._connection import Connection, Connector, TaskWaiter, ThreadWaiter
 from ._errors import (
     LOSS_REASONS,
@@ -106,8 +107,19 @@ class Hold:
         Raises:
             LockLost: The lock was lost, or reached its maximum hold time, before the release.
         """
-        if self._released:
-            return
+        if not self._released:
+            self._release()
+            self._raise_if_lost()
+
+    def _release_after_commit(self) -> None:
+        """Like release(), but only log a loss, and let the thread's other transactions commit."""
+        if not self._released:
+            self._release()
+            with logging_late_loss():
+                if lost := self._find_loss():
+                    raise lost
+
+    def _release(self) -> None:
         try:
             if result := native.lock_check(self._pointer):
                 self._record_if_loss(result)
@@ -122,7 +134,6 @@ class Hold:
             self._abandon()
             if self._is_observed or self._losses:
                 self._report_release()
-        self._raise_if_lost()
 
     async def release_async(self) -> None:
         """Like release(), without blocking the event loop.
@@ -273,7 +284,7 @@ class Hold:
         if self._losses and self._losses[0].code != "PAWL_EXPIRING":
             self._raise_if_lost()
         if result in LOSS_REASONS and result != native.EXPIRING:
-            raise self._loss(result)
+            raise refuse_commits(self._loss(result))
 
     def _fail_acquire(self, error: BaseException) -> None:
         was_reported = self._granted_at is not None
@@ -373,6 +384,8 @@ class Hold:
     def _find_loss(self) -> LockLost | None:
         if self._losses:
             return copy.copy(self._losses[0])
+        if self._released:
+            return None
         result = native.lock_check(self._pointer)
         is_lost = result in LOSS_REASONS and result != native.ENOTHELD
         return self._loss(result) if is_lost else None
@@ -380,7 +393,7 @@ class Hold:
     def _raise_if_lost(self) -> None:
         if self._losses:
             # Raise a copy. Raising changes an exception's traceback, so threads must not share one.
-            raise copy.copy(self._losses[0])
+            raise refuse_commits(copy.copy(self._losses[0]))
 
     # ---- Logs and the observer ----
 

@@ -177,7 +177,7 @@ class Lock(BlockManager[Handle]):
         try:
             with _owner.owner(scope_owner() or transaction.owner):
                 handle = self._acquire_for(block)
-            transaction.holds.append(handle)
+            transaction.loss_checks.append(handle._find_loss)
             transaction.at_end.callback(block.end)
             # Do not add an enclosing block if the transaction already has one for these names.
             # Otherwise a loop that locks the same name would grow the chain of blocks that every

@@ -37,7 +37,8 @@ class RequestScope:
 
     Attributes:
         keeps_lock_of: Whether a decorated function's lock must last until the request ends.
-        transactions: Django's transactions that were open while a kept lock was in use.
+        transactions: Django's transactions that were open when the view started, or while a kept
+            lock was in use.
     """
 
     def __init__(self, keeps_lock_of: EndpointTest) -> None:
@@ -110,8 +111,7 @@ class RequestScope:
         """Release the kept locks. A loss is only logged, because the request's work has ended."""
         with contextlib.ExitStack() as cleanup:
             for hold in self._take_kept(cleanup):
-                with logging_late_loss():
-                    hold.release()
+                hold._release_after_commit()
 
     async def close_async(self) -> None:
         """Like close(), without blocking the event loop."""

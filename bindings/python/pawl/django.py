@@ -14,7 +14,7 @@ from django.http import HttpResponse  # type: ignore
 from django.utils.deprecation import MiddlewareMixin  # type: ignore
 
 from . import _request
-from ._atomic import open_transaction
+from ._atomic import open_transaction, open_transactions
 from ._errors import UsageError
 from ._handle import Handle
 from ._http import CONTENT_TYPE, HANDLED, Body, response_body
@@ -92,6 +92,12 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
             return _close_after_stream(scope, request, response)
         await scope.close_async()
         return response
+
+    def process_view(self, *_: object) -> None:
+        # Django calls this on the thread of the synchronous middleware, even for an async view. Only
+        # that thread can find the transactions that such middleware has opened.
+        if scope := _request.current.get():
+            scope.transactions.extend(open_transactions())
 
     def process_exception(self, request: object, exception: Exception) -> HttpResponse | None:
         if not isinstance(exception, HANDLED):

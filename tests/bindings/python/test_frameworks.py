@@ -7,6 +7,7 @@ import time
 import pytest
 from python_binding import PROGRAMS, is_free, pawl, run_python, start_python
 
+import stores
 from cases import await_true
 
 SLOW = pytest.mark.slow
@@ -272,6 +273,11 @@ def test_django_holds_a_lock_until_any_transaction_ends(redis, tmp_path):
 
 def test_django_holds_a_lock_until_atomic_requests_commits(redis, tmp_path):
     run_python(PROGRAMS / "django_atomic.py", redis.url, cwd=tmp_path)
+
+
+def test_django_does_not_commit_after_a_caught_loss():
+    with stores.create("postgresql") as server:
+        run_python(PROGRAMS / "django_caught_loss.py", server.url)
 
 
 @pytest.mark.parametrize(

@@ -226,6 +226,32 @@ def test_dropped_exit_stack_keeps_the_lock(client):
     assert handle.held
 
 
+def test_dropped_async_exit_stack_keeps_the_lock(client):
+    async def main():
+        async with contextlib.AsyncExitStack() as stack:
+            handle = await stack.enter_async_context(client.lock("k"))
+            stack.pop_all()
+        assert handle.held
+
+    asyncio.run(main())
+
+
+def test_exit_function_that_is_dropped_outside_a_statement_keeps_the_lock(client):
+    lock = client.lock("k")
+    leave = lock.__exit__
+    handle = lock.__enter__()
+    del leave
+    assert handle.held
+
+
+def test_unused_lookup_of_exit_does_not_disturb_a_direct_enter(client):
+    lock = client.lock("k")
+    assert hasattr(lock, "__exit__")
+    lock.__enter__()
+    lock.__exit__(None, None, None)
+    assert is_free(client, "k")
+
+
 def test_late_task_does_not_release_the_next_holder(client, redis):
     lock = client.lock("k")
 

@@ -2,6 +2,7 @@
 
 import contextvars
 import sys
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
@@ -110,6 +111,32 @@ class Transactions(unittest.TestCase):
             others.force_release("a", now=True)
         self.assertEqual(locks.stats().lost_taken, before + 1)
         self.assert_ended(sales=1)
+
+    def test_loss_after_the_commit_does_not_stop_another_database(self):
+        with self.assertLogs("pawl", "ERROR"), transaction.atomic(using="other"):
+            with transaction.atomic():
+                sell("a")
+                others.force_release("a", now=True)
+        self.assert_ended(sales=1)
+
+    def test_caught_loss_stops_every_open_transaction_but_no_later_one(self):
+        with self.assertRaises(pawl.LockLost), transaction.atomic(using="other"):
+            with self.assertRaises(pawl.LockLost), transaction.atomic():
+                with self.assertRaises(pawl.LockLost), locks.lock("b"):
+                    sell("a")
+                    locks.force_release("b")
+            sell("b")
+        self.assert_ended(sales=1)
+
+    def test_caught_expiry_rolls_back(self):
+        with self.assertRaises(pawl.LockLost), locks.lock("a", lease=2, renew=False) as handle:
+            while held():
+                time.sleep(0.05)
+            for find_loss in (handle.check, locks.lock("a").acquire):
+                with self.assertRaises(pawl.LockLost), transaction.atomic():
+                    sell("b")
+                    self.assertRaises(pawl.LockLost, find_loss)
+        self.assert_ended(sales=0)
 
     def test_the_chosen_database_needs_a_transaction(self):
         with transaction.atomic(using="other"):
