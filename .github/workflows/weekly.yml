@@ -135,6 +135,24 @@ jobs:
       - run: ./dev build && ldd build/lib/libpawl.so.0 | grep libssl.so.4
       - run: ./dev test --all unit platform conformance backends/postgresql programs/cli/test_tls.py
 
+  # The Python binding depends on how the interpreter and contextlib look up __exit__. Install no
+  # compiled package, such as psycopg2: it would select an older Python until it has been rebuilt.
+  newest-python:
+    runs-on: ubuntu-latest
+    container:
+      image: debian:12
+      options: --privileged
+    timeout-minutes: 30
+    steps:
+      - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
+      - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2
+      - run: micromamba create -y -p /opt/python -c conda-forge python pytest pytest-timeout pytest-xdist redis-py
+      - run: ./dev install test && ./dev build --no-tests
+      - run: |
+          /opt/python/bin/python -m pytest tests/bindings/python -m 'not slow' -k 'not postgres' \
+            --ignore tests/bindings/python/test_fastapi_shapes.py
+
   # Pawl.AspNetCore depends on internals of ASP.NET Core.
   newest-dotnet:
     runs-on: ubuntu-latest
