@@ -11,8 +11,9 @@ public enum LockScope
 
     /// <summary>
     /// The lock is released after the endpoint and its action and endpoint filters, before the result is written. Use
-    /// it for downloads, event streams and WebSockets. A commit in middleware, or in a resource or result filter, is
-    /// then <b>not protected</b>.
+    /// it for WebSockets, and for downloads and streams that need no lock while they are written. The code of a
+    /// returned stream, and a commit in middleware or in a resource or result filter, are then <b>not protected</b>.
+    /// An endpoint that is itself an iterator stops the application at start-up.
     /// </summary>
     Action,
 }

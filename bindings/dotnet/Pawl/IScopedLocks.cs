@@ -12,9 +12,9 @@ namespace Pawl;
 /// <see cref="BindToScope"/> first.
 /// </para>
 /// <para>
-/// In an HTTP request's own scope, a loss cancels <c>RequestAborted</c>, and is thrown when the endpoint returns,
-/// before a filter can commit. Pass that token to a commit inside the endpoint. In every other scope, call
-/// <see cref="ThrowIfLost"/> before you commit.
+/// In an HTTP request's own scope, a loss cancels <c>RequestAborted</c>, and is thrown when the endpoint returns.
+/// Pass that token to a commit inside the endpoint. Before any other commit, call <see cref="ThrowIfLost"/>. That
+/// includes a commit in a filter or in middleware, because other code may have caught the exception.
 /// </para>
 /// </remarks>
 public interface IScopedLocks

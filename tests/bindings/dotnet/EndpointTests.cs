@@ -251,6 +251,24 @@ public sealed class EndpointTests
     }
 
     [Fact]
+    public async Task AnIteratorThatWouldRunAfterTheReleaseStopsTheHost()
+    {
+        const string Cure = "Remove Scope";
+        var settings = new LockAttribute("k") { Scope = LockScope.Action };
+        await AssertStopsTheHost(Cure, controller: typeof(IteratorController));
+        foreach (var iterator in new Delegate[] { Numbers, new Work().StreamAsync })
+        {
+            await AssertStopsTheHost(Cure, host => host.MapPost("/", iterator).WithLock(settings));
+            await AssertStopsTheHost(Cure, host => host.MapGroup("group").WithLock(settings).MapPost("/", iterator));
+        }
+
+        static IEnumerable<int> Numbers()
+        {
+            yield return 1;
+        }
+    }
+
+    [Fact]
     public async Task TheAttributeOnAnythingButAnActionStopsTheHost()
     {
         await AssertStopsTheHost("Call WithLock", host => host.MapPost("/", [Lock("k")] () => ""));
@@ -322,4 +340,13 @@ public sealed class LockedHub : Hub
 {
     [Lock("k")]
     public void Send() { }
+}
+
+public sealed class IteratorController : ControllerBase
+{
+    [HttpPost("numbers"), Lock("k", Scope = LockScope.Action)]
+    public IEnumerable<int> Numbers()
+    {
+        yield return 1;
+    }
 }

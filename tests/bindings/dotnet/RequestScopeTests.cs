@@ -261,6 +261,21 @@ public sealed class RequestScopeTests
     }
 
     [Theory, MemberData(nameof(Styles))]
+    public async Task ThrowIfLostChecksALockWithActionScope(string style)
+    {
+        await using var app = await WebApp.StartAsync();
+        Exception? thrown = null;
+        app.Work.Filter = async (http, next) =>
+        {
+            await next();
+            await app.LoseAsync(http);
+            thrown = Record.Exception(http.RequestServices.GetRequiredService<IScopedLocks>().ThrowIfLost);
+        };
+        await app.PostAsync($"{style}/events");
+        Assert.IsType<LockLostException>(thrown);
+    }
+
+    [Theory, MemberData(nameof(Styles))]
     public async Task ADisconnectDoesNotReleaseTheLockUnderACommit(string style)
     {
         await using var app = await WebApp.StartAsync();

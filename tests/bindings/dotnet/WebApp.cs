@@ -191,7 +191,8 @@ sealed class WebApp : IAsyncDisposable
         minimal.MapMethods("empty", ["GET", "POST"], Run).WithLock("k");
         minimal.MapPost("brief", Run).WithLock(new LockAttribute("k") { MaxHoldSeconds = 0.5 });
         minimal.MapPost("stream", Work.StreamAsync).WithLock("k");
-        minimal.MapPost("events", Work.StreamAsync).WithLock(new LockAttribute("k") { Scope = LockScope.Action });
+        minimal.MapPost("events", (HttpContext http, CancellationToken ct) => Work.StreamAsync(http, ct))
+            .WithLock(new LockAttribute("k") { Scope = LockScope.Action });
         minimal.MapPost("download", () => Results.Stream(new EndlessStream())).WithLock(new LockAttribute("k") { MaxHoldSeconds = 2 });
         minimal.MapPost("unlocked", Work.RunAsync);
     }

@@ -2,6 +2,7 @@ using System.Diagnostics;
 using System.Diagnostics.CodeAnalysis;
 using System.Globalization;
 using System.Reflection;
+using System.Runtime.CompilerServices;
 using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.DependencyInjection;
 
@@ -32,7 +33,7 @@ internal sealed class EndpointLock
             // passed would get the lock and run, instead of being rejected.
             timeout = DurationRange.Wait.Check(FromSeconds(settings.TimeoutSeconds), nameof(settings.TimeoutSeconds))
                 ?? (minHold is null ? null : TimeSpan.Zero);
-            CheckSettings();
+            CheckSettings(method);
         }
         catch (Exception error) when (error is FormatException or ArgumentException or OverflowException)
         {
@@ -169,7 +170,7 @@ internal sealed class EndpointLock
         await reentry.DisposeAsync();
     }
 
-    private void CheckSettings()
+    private void CheckSettings(MethodInfo method)
     {
         if (settings.Shared && settings.Limit != 0)
             throw new ArgumentException("A lock cannot be Shared and have a Limit.");
@@ -177,6 +178,12 @@ internal sealed class EndpointLock
             throw new ArgumentException("A lock with several names or a collection cannot have MinHoldSeconds. Add a second lock for that.");
         if (!Enum.IsDefined(settings.Scope))
             throw new ArgumentException($"Scope is {settings.Scope}, but must be Request or Action.");
+        if (settings.Scope == LockScope.Action && IsIterator(method))
+        {
+            throw new ArgumentException("The method is an iterator, so its whole body would run after LockScope.Action has"
+                + " released the lock. Remove Scope to use LockScope.Request, which holds the lock until the stream ends."
+                + " Or do the work in a method without yield, which then returns a stream that needs no lock.");
+        }
         if (Parameters.FirstOrDefault(HidesCancellationToken) is { } hiding)
             throw new ArgumentException($"A loss cannot cancel the token in '{hiding.Name}'. Make it a parameter.");
         // Build a request only for its validation: LockRequest throws if one of the remaining settings is out of range.
@@ -247,6 +254,9 @@ internal sealed class EndpointLock
     private static bool HidesCancellationToken(ParameterInfo parameter) =>
         parameter.IsDefined(typeof(AsParametersAttribute))
         && parameter.ParameterType.GetProperties().Any(property => property.PropertyType == typeof(CancellationToken));
+
+    private static bool IsIterator(MethodInfo method) =>
+        method.IsDefined(typeof(IteratorStateMachineAttribute)) || method.IsDefined(typeof(AsyncIteratorStateMachineAttribute));
 
     private static TimeSpan? FromSeconds(double seconds) => seconds switch
     {

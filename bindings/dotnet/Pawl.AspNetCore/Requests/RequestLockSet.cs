@@ -71,6 +71,9 @@ internal sealed class RequestLockSet : LockSet
 
     protected override LockSet Request => this;
 
+    // The set does not keep a lock with LockScope.Action, but a commit in the endpoint or a filter relies on it too.
+    protected override IEnumerable<KeptLock> LocksInUse => watches.Select(watch => watch.Lock);
+
     private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
 
     public static RequestLockSet Of(HttpContext http) => http.Features.Get<RequestLockSet>()

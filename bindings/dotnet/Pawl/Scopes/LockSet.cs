@@ -58,6 +58,9 @@ internal class LockSet(LockSet? requestLocks)
 
     protected virtual LockSet? Request => requestLocks;
 
+    /// <summary>The locks that <see cref="ThrowIfLost"/> checks.</summary>
+    protected virtual IEnumerable<KeptLock> LocksInUse => locks;
+
     /// <summary>The locks of this set, followed by those of the HTTP request in which its scope was created.</summary>
     public KeptLock[] LocksWithRequest => requestLocks is null ? locks : [.. locks, .. requestLocks.locks];
 
@@ -88,7 +91,7 @@ internal class LockSet(LockSet? requestLocks)
 
     public void ThrowIfLost()
     {
-        foreach (var held in locks)
+        foreach (var held in LocksInUse)
         {
             if (held.Handle.LostToken.IsCancellationRequested)
                 OnThrowingLoss();
