@@ -518,7 +518,12 @@ def shop_command(feed, tmp_path_factory):
         (HERE / "shop/Program.cs").read_text("utf-8"),
     )
     app = dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"])
-    for name in ("StockController", "UnitOfWorkFilter"):
+    for name in (
+        "StockController",
+        "UnitOfWorkFilter",
+        "UnitOfWorkMiddleware",
+        "LockExceptionFilter",
+    ):
         (folder / f"{name}.cs").write_text(documented(f"class {name}"), "utf-8")
     example = Path(SOURCE, "examples/aspnet/OrderApi.csproj").read_text("utf-8")
     [provider] = re.findall(r'<PackageReference Include="Npgsql.*', example)
@@ -577,6 +582,37 @@ def test_documented_sale_commits_before_it_replies(shops, locks, path):
     fail_commits(server, "true", "RAISE 'refused'")
     assert reply(curl(ports[locks][0], path, "-X", "POST"))[0] == 500
     assert stocks(server) == [5]
+
+
+COMMITTING_LAYERS = {
+    "mvc/request": ["endpoint", "filter", "middleware"],
+    "mvc/service": ["endpoint", "filter", "middleware"],
+    "mvc/action": ["endpoint", "filter"],
+    "minimal/request": ["endpoint", "middleware"],
+    "minimal/service": ["endpoint", "middleware"],
+}
+
+
+@pytest.mark.slow
+@pytest.mark.xdist_group("nuget")
+@pytest.mark.parametrize(
+    "path, commit",
+    [(path, layer) for path in COMMITTING_LAYERS for layer in COMMITTING_LAYERS[path]],
+)
+def test_documented_commit_is_refused_whichever_layer_catches_the_loss(shops, path, commit):
+    server, ports = shops
+    restock(server)
+    fail_commits(server, "false")
+
+    def sell(query):
+        return reply(curl(ports["redis"][0], f"/{path}?commit={commit}{query}", "-X", "POST"))[0]
+
+    for layer in ("nobody", "endpoint", "LockExceptionFilter", "UseExceptionHandler"):
+        assert (sell(f"&catch={layer}"), stocks(server)) == (503, [5]), layer
+    # These layers hide the exception, and leave the status at 200.
+    for layer in ("filter", "exception-filter", "middleware"):
+        assert sell(f"&catch={layer}") in (200, 503) and stocks(server) == [5], layer
+    assert (sell(""), stocks(server)) == (200, [4])
 
 
 AOT_ENDPOINT = """

@@ -2,6 +2,7 @@
 using System.ComponentModel.DataAnnotations;
 using System.Data.Common;
 using Microsoft.AspNetCore.Mvc;
+using Microsoft.AspNetCore.Mvc.Filters;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Diagnostics;
 using Microsoft.EntityFrameworkCore.Storage;
@@ -21,10 +22,20 @@ else
     builder.Services.AddPawl(builder.Configuration.GetConnectionString("Redis"));
 }
 builder.Services.Configure<PawlOptions>(options => options.WaitTimeout = TimeSpan.FromMinutes(2));
-builder.Services.AddControllers();
+builder.Services.AddScoped<LosingSale>().AddControllers();
 
 var app = builder.Build();
+app.UseWhen(http => http.Request.Query["commit"] == "middleware", branch => branch.UseMiddleware<UnitOfWorkMiddleware>());
+app.UseWhen(http => http.Request.Query["catch"] == "UseExceptionHandler", branch => branch.UseExceptionHandler(_ => { }));
+app.Use((http, next) => LosingSale.CatchAsync(http, "middleware", () => next(http)));
 app.MapControllers();
+var minimal = app.MapGroup("minimal").AddEndpointFilter(async (call, next) =>
+{
+    await LosingSale.CatchAsync(call.HttpContext, "filter", async () => await next(call));
+    return Results.Empty;
+});
+minimal.MapPost("request", (LosingSale sale, HttpContext http) => sale.RunAsync(http)).WithLock(LosingSale.Name);
+minimal.MapPost("service", (LosingSale sale, HttpContext http) => sale.RunAsync(http));
 app.MapPost("/fence/{sku}", async (string sku, ILockProvider locks, ShopDb db) =>
 {
     // Paste from docs/fencing.md: new Fence(handle)
@@ -64,6 +75,77 @@ public class UnitOfWorkController(ShopDb db) : ControllerBase
     {
         var product = await db.Products.FindAsync(sku);
         return --product.Stock < 0 ? UnprocessableEntity() : Ok(product);
+    }
+}
+
+/// <summary>A sale whose query says whether it loses its lock, which layer catches that, and which one commits.</summary>
+public class LosingSale(ShopDb db, IScopedLocks locks, ILockAdmin admin)
+{
+    public const string Name = "lock:stock:tea";
+
+    public static async Task CatchAsync(HttpContext http, string layer, Func<Task> next)
+    {
+        try
+        {
+            await next();
+        }
+        catch (LockLostException) when (http.Request.Query["catch"] == layer) { }
+    }
+
+    public async Task RunAsync(HttpContext http)
+    {
+        await CatchAsync(http, "endpoint", () => http.Request.Path.Value.EndsWith("service")
+            ? locks.RunAndHoldAsync(Name, SellAsync)
+            : SellAsync(http.RequestAborted));
+        if (http.Request.Query["commit"] == "endpoint")
+            await db.SaveChangesAsync(http.RequestAborted);
+
+        async Task SellAsync(CancellationToken ct)
+        {
+            (await db.Products.FindAsync("tea")).Stock--;
+            if (!http.Request.Query.ContainsKey("catch"))
+                return;
+            await admin.ForceReleaseAsync(Name);
+            await Task.WhenAny(Task.Delay(Timeout.Infinite, ct));
+            http.GetLock(Name).ThrowIfLost();
+        }
+    }
+}
+
+[Route("mvc/[action]"), TypeFilter<LosingSaleFilter>]
+public class LosingSaleController(LosingSale sale) : ControllerBase
+{
+    [ActionName("request"), Lock(LosingSale.Name)]
+    public Task RequestScope() => sale.RunAsync(HttpContext);
+
+    [Lock(LosingSale.Name, Scope = LockScope.Action)]
+    public Task Action() => sale.RunAsync(HttpContext);
+
+    public Task Service() => sale.RunAsync(HttpContext);
+}
+
+public class LosingSaleFilter(ShopDb db, IScopedLocks locks) : IAsyncActionFilter, IExceptionFilter
+{
+    public Task OnActionExecutionAsync(ActionExecutingContext context, ActionExecutionDelegate next)
+    {
+        var query = context.HttpContext.Request.Query;
+        return query["commit"] == "filter" ? new UnitOfWorkFilter(db, locks).OnActionExecutionAsync(context, CatchAsync) : CatchAsync();
+
+        async Task<ActionExecutedContext> CatchAsync()
+        {
+            var executed = await next();
+            if (query["catch"] == "filter")
+                executed.Exception = null;
+            return executed;
+        }
+    }
+
+    public void OnException(ExceptionContext context)
+    {
+        var layer = context.HttpContext.Request.Query["catch"];
+        context.ExceptionHandled = layer == "exception-filter";
+        if (layer == "LockExceptionFilter")
+            new LockExceptionFilter().OnException(context);
     }
 }
 
