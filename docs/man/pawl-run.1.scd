@@ -131,6 +131,8 @@ afterwards, so that the wait does not count toward --max-hold. It then goes to t
 queue. To avoid starvation, a run that has lost one turn in this way accepts a further wait of up to
 10 seconds, or a tenth of --max-hold if that is less. A nested run and a run with --owner cannot
 give up the lock, so their whole wait counts toward --max-hold.
+With --on-busy skip, a run that has lost a turn can exceed its --wait, and then start late or exit
+with 251, if both that wait and the other run's job last longer than --min-hold.
 
 A service needs --max-hold none, KillMode=mixed and SuccessExitStatus=143. With Type=notify, add
 NotifyAccess=all and TimeoutStartSec=infinity. A standby that uses WatchdogSec needs Type=notify.
