@@ -269,7 +269,8 @@ static void on_finished(struct pawli_hold *hold)
         pawli_log(&client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_RELEASE_UNCONFIRMED,
                   "release of %s was not confirmed: %s",
                   pawli_printable(hold->name->text, hold->name->len, name),
-                  pawl_strerror(part->release.error));
+                  part->release.detail != NULL ? part->release.detail
+                                               : pawl_strerror(part->release.error));
     if (part->release.pending)
         end_release(part, PAWL_EINDETERMINATE);
     pawli_list_remove(&part->active_link);

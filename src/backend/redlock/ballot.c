@@ -482,13 +482,23 @@ static void count_release(struct vote *vote, int code, int hold_count)
 }
 
 /* Returns how many nodes confirm the release. For an ordinary lock, that is every node without the
- * hold. A minimum hold must be stored, which a node does not do if it never had the hold, or if it
- * has another hold of the owner. So only equal successful replies count then. Otherwise the other
- * nodes would grant the lock when its lease ends, and a job would run twice. */
+ * hold. But a node that never had the hold does not store a minimum hold. If only a minority did,
+ * the other nodes would grant the lock when its lease ends, and a job would run twice. */
 static size_t count_confirmations(const struct pawli_ballot *ballot)
 {
-    return ballot->min_hold_ms > 0 ? pawli_tally_most_common(&ballot->tally, 0).votes
-                                   : ballot->tally.n_replies;
+    return ballot->min_hold_ms > 0 ? pawli_tally_count(&ballot->tally, 0) : ballot->tally.n_replies;
+}
+
+/* Returns the most common successful reply, whose value is the owner's number of remaining holds.
+ * A node that has another hold of the owner has not begun the minimum hold. So the value 0, which
+ * confirms that time to the caller, needs a majority. */
+static struct pawli_outcome removal_outcome(const struct pawli_ballot *ballot)
+{
+    struct pawli_outcome removed = pawli_tally_most_common(&ballot->tally, 0);
+
+    if (ballot->min_hold_ms > 0 && removed.value == 0 && removed.votes < ballot->quorum->majority)
+        removed.value = 1;
+    return removed;
 }
 
 /* Reports the result of a release once a majority of the nodes agrees on it. If the replies differ,
@@ -498,7 +508,7 @@ static void check_release(struct pawli_ballot *ballot, bool overdue)
 {
     const struct pawli_quorum *quorum = ballot->quorum;
     const struct pawli_tally *tally = &ballot->tally;
-    struct pawli_outcome removed = pawli_tally_most_common(tally, 0);
+    struct pawli_outcome removed = removal_outcome(ballot);
     bool lost = pawli_quorum_blocked_by(quorum, pawli_tally_count(tally, PAWL_ENOTHELD));
     bool in_flight = false, present = false, final;
 

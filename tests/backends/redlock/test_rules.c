@@ -690,9 +690,7 @@ CASE(node_with_another_hold_does_not_confirm_a_minimum_hold)
     deliver("a");
     inject("b", (struct pawli_reply){ .code = PAWL_STILL_HELD, .count = 1 });
     advance_ms(STRAGGLER_MS);
-    assert_int_equal(lock->released, NO_RESULT);
-    deliver("c");
-    assert_int_equal(lock->released, 0);
+    assert_int_equal(lock->released, PAWL_STILL_HELD);
 }
 
 CASE(replace_is_followed_by_a_release_if_the_hold_may_remain)
