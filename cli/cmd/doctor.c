@@ -504,7 +504,7 @@ static void check_start_record(struct pawl_client *client, const char *name)
 
     if (record != NULL) {
         report_add(LEVEL_INFO, "start-record", "%s", lone_start_record_text());
-        report_fix("%s", min_hold_text(name, record));
+        report_fix("%s", min_hold_text(name, record->holders[0]));
     }
     pawl_lock_info_free(record);
 }

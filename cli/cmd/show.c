@@ -122,8 +122,11 @@ int command_show(int argc, char **argv)
         json_print(info_json(info));
     else
         print_lock(info);
+    if (info != NULL && info->unconfirmed)
+        print_notice("%s", unconfirmed_text(info));
     if (record != NULL && !common_options.json)
-        (void)printf("\n%s\n%s\n", lone_start_record_text(), min_hold_text(argv[optind], record));
+        (void)printf("\n%s\n%s\n", lone_start_record_text(),
+                     min_hold_text(argv[optind], record->holders[0]));
     pawl_lock_info_free(info);
     pawl_client_close(client);
     return rc;

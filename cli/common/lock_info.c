@@ -154,6 +154,13 @@ bool info_is_held_by(const struct pawl_lock_info *info, const char *owner)
     return false;
 }
 
+const char *unconfirmed_text(const struct pawl_lock_info *info)
+{
+    return format_text(
+        _("it is unknown whether %s acquired the lock %s ago: only a minority of the Redlock nodes shows that, and others do not reply"),
+        info->holders[0]->host, format_duration(info->holders[0]->held_ms));
+}
+
 const char *verdict_name(enum verdict verdict)
 {
     static const char *const names[] = {

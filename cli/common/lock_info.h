@@ -45,6 +45,8 @@ const struct pawl_owner_info *info_worst_holder(const struct pawl_lock_info *inf
 bool is_healthy_leader(const struct pawl_lock_info *info, const struct pawl_owner_info *holder);
 /* Returns true if @owner is among the holders in @info and has not released the lock. */
 bool info_is_held_by(const struct pawl_lock_info *info, const char *owner);
+/* Returns a message that explains info->unconfirmed. */
+const char *unconfirmed_text(const struct pawl_lock_info *info);
 /* Returns the stable English name of @verdict, as used in JSON. For display, pass it to
  * i18n_translate(). */
 const char *verdict_name(enum verdict verdict);

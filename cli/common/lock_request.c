@@ -192,11 +192,6 @@ static bool is_own_grant(const struct lock_request *request, const struct pawl_l
            strcmp(info->holders[0]->owner, pawl_owner_text(request->owner)) == 0;
 }
 
-static bool is_in_min_hold(const struct pawl_lock_info *info)
-{
-    return holder_verdict(info, info_worst_holder(info)) == VERDICT_MIN_HOLD;
-}
-
 /* Retries an acquire that found the lock busy although no other holder can be found. That happens
  * if several hosts each got a minority of the Redlock nodes, or if the reply to a grant was lost.
  * If all hosts then gave up, the job would run nowhere. The delay is random, so that the hosts do
@@ -220,11 +215,13 @@ static void finish_busy(struct lock_request *request, int result, const struct p
     if (result == PAWL_OK && info->kind != PAWL_KIND_PAWL) {
         request->busy_reason = describe_foreign(info);
         request->is_stuck = never_expires(info);
-    } else if (result == PAWL_OK && is_in_min_hold(info)) {
-        request->busy_reason = min_hold_text(request->args->name, info);
-        /* If the start is in doubt, a skip could hide a missed job, and retrying until the minimum
-         * hold ends could repeat the job. */
-        request->is_stuck = request->needs_competitor && info->unconfirmed;
+    } else if (result == PAWL_OK && info->unconfirmed) {
+        /* A skip could hide a job that nobody runs. Retrying could repeat one that has run. */
+        request->busy_reason = unconfirmed_text(info);
+        request->is_stuck = request->needs_competitor;
+    } else if (result == PAWL_OK &&
+               holder_verdict(info, info_worst_holder(info)) == VERDICT_MIN_HOLD) {
+        request->busy_reason = min_hold_text(request->args->name, info->holders[0]);
     } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
         request->busy_reason = NULL; /* an ordinary holder needs no explanation */
     } else if (is_failure(result)) {
@@ -243,9 +240,7 @@ static void on_busy_lock_inspected(void *arg, int result, struct pawl_lock_info 
     /* PAWL_EPARTIAL does not count as an outage. It is an error inside a script, such as a denied
      * command, and a retry would fail in the same way. */
     bool is_outage = is_transient(result) && result != PAWL_EPARTIAL;
-    /* A holder on a minority of the Redlock nodes may be left from an attempt that has failed. */
-    bool may_be_attempt = result == PAWL_OK && info->unconfirmed && !is_in_min_hold(info);
-    bool lacks_competitor = result == PAWL_ENOTLOCKED || is_outage || may_be_attempt ||
+    bool lacks_competitor = result == PAWL_ENOTLOCKED || is_outage ||
                             (result == PAWL_OK && is_own_grant(request, info));
 
     if (request->state == REQUEST_EXPLAINING) {

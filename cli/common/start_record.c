@@ -28,14 +28,8 @@ const char *lone_start_record_text(void)
         "The lock is free, but a start record keeps its job from starting again. The job may be incomplete, as after a crash.");
 }
 
-const char *min_hold_text(const char *name, const struct pawl_lock_info *info)
+const char *min_hold_text(const char *name, const struct pawl_owner_info *holder)
 {
-    const struct pawl_owner_info *holder = info->holders[0];
-
-    if (info->unconfirmed)
-        return format_text(
-            _("the job may or may not have started on %s %s ago: only a minority of the Redlock nodes shows its minimum hold, and others do not reply"),
-            holder->host, format_duration(holder->held_ms));
     return format_text(
         _("acquired on %s %s ago; its minimum hold ends in %s. To repeat the job now, first run: %s"),
         holder->host, format_duration(holder->held_ms), format_duration(holder->remaining_ms),
@@ -85,7 +79,9 @@ static int inspect_record(struct start_record *record, const char *name)
         is_proof = info->holders[i]->token != record->token &&
                    !(record->is_reentry && strcmp(info->holders[i]->owner, owner) == 0);
     if (is_proof) {
-        record->earlier_start = min_hold_text(record->job_name, info);
+        record->earlier_start = info->unconfirmed
+                                    ? unconfirmed_text(info)
+                                    : min_hold_text(record->job_name, info->holders[0]);
         record->is_start_in_doubt = info->unconfirmed;
     }
     pawl_lock_info_free(info);

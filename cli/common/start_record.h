@@ -48,8 +48,8 @@ void start_record_cancel(struct start_record *record);
 struct pawl_lock_info *start_record_find(struct pawl_client *client, const char *name);
 /* Returns a message that explains a start record whose lock is free. */
 const char *lone_start_record_text(void);
-/* Returns a message that explains the minimum hold in @info, and how to end it. @info describes
- * the lock @name, or its start record. */
-const char *min_hold_text(const char *name, const struct pawl_lock_info *info);
+/* Returns a message that explains the minimum hold of @holder, and how to end it. @holder belongs
+ * to the lock @name, or to its start record. */
+const char *min_hold_text(const char *name, const struct pawl_owner_info *holder);
 
 #endif

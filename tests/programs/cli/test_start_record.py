@@ -325,11 +325,13 @@ def test_minimum_hold_on_a_minority_of_redlock_nodes_is_no_reason_to_skip(redloc
     assert refused.out == "" and "only a minority" in refused.err
 
 
-def test_holder_on_a_minority_of_redlock_nodes_is_no_reason_to_skip(redlock):
+def test_holder_on_a_minority_of_redlock_nodes_is_no_reason_to_skip_or_to_wait(redlock):
+    """The silent node may have the lock too, and its holder may be running the job."""
     url = without_the_last_node(redlock)
-    pawl(url, "acquire", "--lease", "4s", "k", code=0)
+    pawl(url, "acquire", "--lease", "30s", "k", code=0)
     redlock.members[1]("DEL", "k")
-    assert starts(url)
+    assert pawl(url, *CRON, *JOB, code=REFUSED).out == ""
+    assert "only a minority" in pawl(url, "show", "k", code=0).err
 
 
 def test_nested_run_does_not_start_with_its_record_on_a_minority_of_redlock_nodes(redlock):
