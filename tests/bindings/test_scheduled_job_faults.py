@@ -41,6 +41,7 @@ if RUNS_ALL:
 
 class Instance:
     n_runs = 0
+    is_delayed = False
     outcome = None
 
     def wait(self):
@@ -65,6 +66,8 @@ class Application:
         for number, event in map(str.split, self.process.stdout):
             if event == "Ran":
                 self.instances[int(number)].n_runs += 1
+            elif event == "JobDelayed":
+                self.instances[int(number)].is_delayed = True
             else:
                 self.instances[int(number)].outcome = event
 
@@ -152,14 +155,17 @@ def test_occurrence_runs_once_whichever_message_is_lost(application, store_name,
     assert {trial.fault for trial in struck if trial.n_runs} == set(faults)
 
 
-def test_record_on_a_minority_of_redlock_nodes_does_not_show_another_run(application):
+def test_record_on_a_minority_of_redlock_nodes_is_reported_as_a_miss(application):
     with used_store(application, "redlock") as store:
         first, second, _ = store.members
         url = store.url_for([first.port, second.port, free_port()])
         pawl(url, "run", "--min-hold", "1h", RECORD, "--", "true", code=0)
         assert application.start("job", url).wait() == ("JobStartedElsewhere", 0)
         second("DEL", RECORD)
-        assert application.start("job", url, min_hold_s=6).wait() == ("JobMissed", 0)
+        instance = application.start("job", url, min_hold_s=30)
+        await_true(lambda: instance.is_delayed or instance.outcome, "the first attempt")
+        first("DEL", RECORD)  # the job may have run, so even a free record must not start it
+        assert instance.wait() == ("JobMissed", 0)
 
 
 class Trap(Proxy):

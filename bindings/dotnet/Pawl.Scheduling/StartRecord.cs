@@ -18,6 +18,9 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     // The grant with which this instance last wrote the record, to tell its own record from another instance's.
     private volatile Grant? written;
 
+    // Another instance's record that only a minority of a Redlock's servers has shown.
+    private volatile LockHolder? doubtfulRecord;
+
     public enum Author
     {
         Nobody,
@@ -40,6 +43,13 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     /// <exception cref="LockBusyException">Another instance has the reservation, or the record exists.</exception>
     public async Task<ILockHandle> ReserveAsync(TimeSpan timeout, CancellationToken cancellationToken)
     {
+        // The silent servers may have had that record too, so its job may have run. If one of them comes back empty, it
+        // would grant the reservation again. Leave the run to the record's author, and only wait for its proof.
+        if (doubtfulRecord is { } other && !PrecedesOwnRecord(other))
+        {
+            await Task.Delay(timeout, cancellationToken);
+            throw new LockBusyException("only a minority of the Redlock servers has shown another instance's start record");
+        }
         try
         {
             return await locks.AcquireAsync(request with { MinHold = null }, location is null ? TimeSpan.Zero : timeout, cancellationToken);
@@ -102,9 +112,9 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
             var own = written;
             if (holder.Owner == own?.Owner)
                 return info.IsUnconfirmed || own.IsRevoked ? Author.ThisInstanceUnconfirmed : Author.ThisInstance;
-            // A late reply can show a record that was deleted before this instance wrote its own. If this instance
-            // then gave up, nobody would run the job.
-            return info.IsUnconfirmed || holder.FencingToken < own?.Token ? Author.Nobody : Author.AnotherInstance;
+            if (info.IsUnconfirmed)
+                doubtfulRecord = holder;
+            return info.IsUnconfirmed || PrecedesOwnRecord(holder) ? Author.Nobody : Author.AnotherInstance;
         }
         catch (PawlException)
         {
@@ -112,6 +122,10 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
             return Author.Nobody;
         }
     }
+
+    // A late reply can show a record that was deleted before this instance wrote its own. If this instance then gave
+    // up, nobody would run the job.
+    private bool PrecedesOwnRecord(LockHolder other) => other.FencingToken < written?.Token;
 
     private sealed record Location(LockProvider Store, string Name);
 

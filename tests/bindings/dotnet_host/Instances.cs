@@ -4,7 +4,7 @@ using Pawl.Scheduling;
 /// <summary>
 /// Runs many instances of an application with one scheduled job, which is due as soon as an instance has started.
 /// Each line "ID JOB URL LEASE_S MIN_HOLD_S" on standard input starts an instance. It prints "ID Ran" when its job
-/// runs, and "ID EVENT" for the log event that gives the outcome. Then it stops.
+/// runs, and "ID EVENT" for the log events of a delay and of the outcome. After the outcome it stops.
 /// </summary>
 static class Instances
 {
@@ -58,7 +58,9 @@ static class Instances
 
         public void Log<TState>(LogLevel level, EventId eventId, TState state, Exception? error, Func<TState, Exception?, string> format)
         {
-            if (eventId.Name is "JobFinished" or "JobFailed" or "JobMissed" or "JobStartedElsewhere")
+            if (eventId.Name is "JobDelayed")
+                Print(eventId.Name);
+            else if (eventId.Name is "JobFinished" or "JobFailed" or "JobMissed" or "JobStartedElsewhere")
                 Outcome.TrySetResult(eventId.Name);
         }
 
