@@ -97,17 +97,24 @@ def open_transactions() -> list[Transaction]:
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is None or not sys.modules["django.conf"].settings.configured:
         return []
-    # Skip unused databases where Django can, because their drivers need not be installed.
-    options = {"initialized_only": True} if sys.modules["django"].VERSION >= (4, 1) else {}
-    return list(filter(None, map(open_transaction, connections.all(**options))))
+    # Skip unused databases because their drivers need not be installed.
+    if sys.modules["django"].VERSION >= (4, 1):
+        used = connections.all(initialized_only=True)
+    else:
+        used = [
+            connections[name] for name in connections if hasattr(connections._connections, name)
+        ]
+    return list(filter(None, map(open_transaction, used)))
 
 
 def refuse_commits(error: LockLost) -> LockLost:
     """Make the calling thread's open transactions roll back, and return `error` for raising.
 
     If the application catches the exception inside atomic(), Django sees no failure. It would then
-    commit the work that has lost its lock.
+    commit the work that has lost its lock. A lock that was released normally stops no commit.
     """
+    if error.reason == "released":
+        return error
     for transaction in open_transactions():
         transaction.loss_checks.append(lambda: copy.copy(error))
     return error

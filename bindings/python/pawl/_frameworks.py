@@ -100,8 +100,7 @@ def check_before_commit(hold: Hold, request: RequestScope) -> None:
     """Make Django's open transactions check this lock at commit, and roll back if it is lost."""
     transactions = set(open_transactions())
     request.transactions.extend(transactions.difference(request.transactions))
-    # An async view runs on another thread than the transaction of a middleware that encloses it.
-    for transaction in request.transactions if hold._settings.guards_endpoint else transactions:
+    for transaction in transactions:
         transaction.loss_checks.append(hold._find_loss)
 
 

@@ -150,11 +150,12 @@ class Handle(Hold, BlockManager["Handle"]):
     def _checking_afterwards(self) -> Iterator[None]:
         """Report a loss in place of a success or a StoreError, which both imply a held lock.
 
-        The lock can end while a result from another thread waits for a blocked event loop.
+        The lock can end while a result from another thread waits for a blocked event loop. A loss
+        that the other thread raised is checked again, to stop this thread's Django transactions.
         """
         try:
             yield
-        except StoreError:
+        except (LockLost, StoreError):
             self.check()
             raise
         self.check()

@@ -7,6 +7,7 @@ In other frameworks, the request keeps no locks, and only checks them for a loss
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import contextvars
 import threading
@@ -37,13 +38,14 @@ class RequestScope:
 
     Attributes:
         keeps_lock_of: Whether a decorated function's lock must last until the request ends.
-        transactions: Django's transactions that were open when the view started, or while a kept
-            lock was in use.
+        transactions: Django's transactions that were open while a kept lock was in use.
+        around_view: The transactions that Django middleware had opened when the view started.
     """
 
     def __init__(self, keeps_lock_of: EndpointTest) -> None:
         self.keeps_lock_of = keeps_lock_of
         self.transactions: list[Transaction] = []
+        self.around_view: list[Transaction] = []
         self._mutex = threading.Lock()
         self._is_open = True
         self._acquired: list[Hold] = []
@@ -63,6 +65,11 @@ class RequestScope:
         """Register a newly acquired lock, so that check() tests it until it is released."""
         with self._mutex:
             self._acquired = [*(held for held in self._acquired if not held._released), hold]
+        # An async view runs on another thread than the transactions of the middleware around it.
+        # Raising LockLost there would not stop their commit, so they check the lock themselves.
+        if asyncio._get_running_loop():
+            for transaction in self.around_view:
+                transaction.loss_checks.append(hold._find_loss)
 
     def check(self) -> None:
         """Raise LockLost if the request still uses a lock that it has lost."""

@@ -14,8 +14,8 @@ from django.http import HttpResponse  # type: ignore
 from django.utils.deprecation import MiddlewareMixin  # type: ignore
 
 from . import _request
-from ._atomic import open_transaction, open_transactions
-from ._errors import UsageError
+from ._atomic import open_transaction, open_transactions, refuse_commits
+from ._errors import LockLost, UsageError
 from ._handle import Handle
 from ._http import CONTENT_TYPE, HANDLED, Body, response_body
 from ._lock import Lock
@@ -62,6 +62,12 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
     after the commit is logged and counted, and does not replace the response.
     """
 
+    def __init__(self, get_response: Any) -> None:
+        super().__init__(get_response)
+        # If the middleware below is async, process_view() would cost every request a thread switch.
+        if not iscoroutinefunction(get_response):
+            self.process_view = self._find_transactions
+
     def __call__(self, request: Any) -> Any:
         if iscoroutinefunction(self.get_response):
             return self._call_async(request)
@@ -93,15 +99,17 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
         await scope.close_async()
         return response
 
-    def process_view(self, *_: object) -> None:
+    def _find_transactions(self, *_: object) -> None:
         # Django calls this on the thread of the synchronous middleware, even for an async view. Only
         # that thread can find the transactions that such middleware has opened.
         if scope := _request.current.get():
-            scope.transactions.extend(open_transactions())
+            scope.around_view = open_transactions()
 
     def process_exception(self, request: object, exception: Exception) -> HttpResponse | None:
         if not isinstance(exception, HANDLED):
             return None
+        if isinstance(exception, LockLost):
+            refuse_commits(exception)  # an async view has raised it on another thread
         return HttpResponse(
             response_body(exception), status=exception.http_status, content_type=CONTENT_TYPE
         )

@@ -275,6 +275,11 @@ def test_django_holds_a_lock_until_atomic_requests_commits(redis, tmp_path):
     run_python(PROGRAMS / "django_atomic.py", redis.url, cwd=tmp_path)
 
 
+def test_django_transactions_under_gevent(redis, tmp_path):
+    program = "from gevent import monkey; monkey.patch_all(); import django_transaction"
+    run_python("-c", program, redis.url, cwd=tmp_path)
+
+
 def test_django_does_not_commit_after_a_caught_loss():
     with stores.create("postgresql") as server:
         run_python(PROGRAMS / "django_caught_loss.py", server.url)

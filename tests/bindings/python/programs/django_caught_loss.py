@@ -7,6 +7,7 @@ import contextlib
 import itertools
 import logging
 import sys
+from unittest import mock
 from urllib.parse import urlparse
 
 import django
@@ -14,7 +15,7 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.db import connection, transaction
 from django.http import HttpResponse
-from django.test import AsyncClient, Client
+from django.test import AsyncClient, Client, override_settings
 from django.urls import path
 
 import pawl
@@ -99,6 +100,14 @@ def block(work, lock=lock):
     def view(request):
         with lock as handle:
             return work(request, handle)
+
+    return view
+
+
+def async_block(work):
+    async def view(request):
+        async with lock as handle:
+            return await sync_to_async(work)(request, handle)
 
     return view
 
@@ -212,7 +221,8 @@ for locked, catcher, commit in itertools.product(
 
 # Django turns a view's exception into a response before it returns to the middleware that commits.
 for locked, get in itertools.product(
-    (decorator, async_decorator, for_transaction), (Client().get, async_to_sync(get_async))
+    (decorator, async_decorator, async_block, for_transaction),
+    (Client().get, async_to_sync(get_async)),
 ):
     check(f"{locked.__name__}, pawl's middleware", locked(sell), "middleware", ["lost"], get)
 
@@ -220,5 +230,34 @@ RAISED = ["check", "re-entry", "fence", "assert_held"]
 for locked in (decorator, block):
     check(locked.__name__, catching(locked(sell)), "ATOMIC_REQUESTS", RAISED)
     check(locked.__name__, locked(transaction.atomic(catching(sell))), "block", RAISED)
+
+
+async def catches_loss_from_extend(request):
+    try:
+        async with lock as handle:
+            response = await sync_to_async(sell)(request, handle)
+            if request.GET["event"] == "extend":
+                others.force_release("stock", now=True)
+            await handle.extend_async(60)
+            return response
+    except pawl.Error as error:
+        return reply_to(error)
+
+
+async def reenters_kept_lock(request):
+    await async_decorator(lambda *_: None)(request)
+    return await async_decorator(sell)(request)
+
+
+check("async view that catches", catches_loss_from_extend, "middleware", ["lost", "extend"])
+check("async view that re-enters", reenters_kept_lock, "middleware", ["lost"])
+
+# Without synchronous middleware below it, pawl's middleware does not leave the event loop to look
+# for transactions. A loss that the view does not catch must still stop their commit.
+with override_settings(MIDDLEWARE=settings.MIDDLEWARE[::-1]):
+    with mock.patch("pawl.django.open_transactions", side_effect=pawl.StoreError):
+        check(
+            "async middleware", async_block(sell), "middleware", ["lost"], async_to_sync(get_async)
+        )
 
 assert not failures, "\n".join(failures)

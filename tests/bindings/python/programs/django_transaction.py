@@ -9,7 +9,7 @@ from unittest import mock
 
 import django
 from django.conf import settings
-from django.db import IntegrityError, connection, transaction
+from django.db import IntegrityError, connection, connections, transaction
 
 import pawl
 from pawl.django import acquire_for_transaction
@@ -138,6 +138,26 @@ class Transactions(unittest.TestCase):
                     self.assertRaises(pawl.LockLost, find_loss)
         self.assert_ended(sales=0)
 
+    def test_caught_loss_from_extend_rolls_back(self):
+        with self.assertRaises(pawl.LockLost), locks.lock("a") as handle, transaction.atomic():
+            sell("b")
+            others.force_release("a", now=True)
+            self.assertRaises(pawl.LockLost, handle.extend, 180)
+        self.assert_ended(sales=0)
+
+    def test_use_of_a_released_handle_does_not_stop_the_commit(self):
+        released = sell("a")
+        with transaction.atomic():
+            sell("b")
+            self.assertRaises(pawl.LockLost, released.check)
+            self.assertRaises(pawl.LockLost, released.extend, 5)
+        self.assert_ended(sales=2)
+
+    def test_unused_database_needs_no_driver(self):
+        with mock.patch.dict(connections.settings, unused={"ENGINE": "not_installed"}):
+            with self.assertRaises(pawl.LockLost), locks.lock("a"):
+                locks.force_release("a")
+
     def test_the_chosen_database_needs_a_transaction(self):
         with transaction.atomic(using="other"):
             with self.assertRaisesRegex(pawl.UsageError, "'default' has no open transaction"):
@@ -155,4 +175,4 @@ class Transactions(unittest.TestCase):
 
 
 locks.wait_ready(60)
-unittest.main(argv=sys.argv[:1])
+unittest.main(__name__, argv=sys.argv[:1])
