@@ -21,6 +21,7 @@ public interface IScopedLocks
 {
     /// <summary>
     /// Canceled when any lock of the scope is lost, including a lock that is acquired after you read this token.
+    /// It does not cover a lock with <c>LockScope.Action</c>: use <c>RequestAborted</c> for that lock.
     /// </summary>
     /// <exception cref="ObjectDisposedException">The scope has ended.</exception>
     CancellationToken LostToken { get; }
