@@ -272,18 +272,18 @@ def panel(title, subtitle, figures):
         )
 
 
-def image(panels, panel_height, footnote, n_columns=2):
+def image(panels, panel_height, footnote, n_columns=2, panel_width=PANEL_WIDTH):
     """Return an SVG image with the panels in a grid."""
     height = len(panels) // n_columns * panel_height + ROW_HEIGHT
     lines = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" width="{n_columns * PANEL_WIDTH}" '
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{n_columns * panel_width}" '
         f'height="{height}" font-family="sans-serif" font-size="13">',
         '<rect width="100%" height="100%" fill="white"/>',
     ]
     for i, elements in enumerate(panels):
         row, column = divmod(i, n_columns)
         lines += [
-            f'<g transform="translate({column * PANEL_WIDTH} {row * panel_height})">',
+            f'<g transform="translate({column * panel_width} {row * panel_height})">',
             *elements,
             "</g>",
         ]
@@ -302,19 +302,17 @@ def chart(run):
     return image(panels, PANEL_HEIGHT, f".NET and one Redis on the same machine. {caption(run)}.")
 
 
-def plot(title, curves):
+def plot(title, curves, subtitle="Grants per second against arrivals per second", width=PLOT_WIDTH):
     """Yield a line chart of {name: [(arrivals, grants), ...]}."""
     max_x, max_y = map(max, zip(*(point for points in curves.values() for point in points)))
 
     def place(x, y):
-        return round(PLOT_LEFT + PLOT_WIDTH * x / max_x), round(
-            PLOT_BOTTOM - PLOT_HEIGHT * y / max_y
-        )
+        return round(PLOT_LEFT + width * x / max_x), round(PLOT_BOTTOM - PLOT_HEIGHT * y / max_y)
 
-    yield from panel(title, "Grants per second against arrivals per second", {})
-    for grants in range(0, int(max_y) + 1, 50):
+    yield from panel(title, subtitle, {})
+    for grants in range(0, int(round(max_y, -1)) + 1, 50):
         x, y = place(0, grants)
-        yield f'<path d="M{x} {y}h{PLOT_WIDTH}" stroke="#d0d7de"/>'
+        yield f'<path d="M{x} {y}h{width}" stroke="#d0d7de"/>'
         yield f'<text x="{x - 6}" y="{y + 4}" text-anchor="end">{grants}</text>'
     for arrivals in range(0, int(max_x) + 1, 500):
         x, y = place(arrivals, 0)
@@ -329,7 +327,8 @@ def plot(title, curves):
         yield f'<text x="{x + 12}" y="{y + 4 + row * ROW_HEIGHT}" fill="{color}">{name}</text>'
 
 
-def flash_sale_chart(run):
+def flash_sale_plots(run):
+    """Return the curves of each line chart by its title."""
     plots, stores = {}, {}
     for title, rows in run["workloads"].items():
         for row, samples in rows.items():
@@ -339,12 +338,36 @@ def flash_sale_chart(run):
             elif row.startswith("Mutex"):
                 stores.setdefault(title, []).append(point)
     plots["pawl on each store"] = stores
+    return plots
+
+
+def flash_sale_chart(run):
+    plots = flash_sale_plots(run)
     return image(
         [plot(title, curves) for title, curves in plots.items()],
         PLOT_BOTTOM + 30,
         f"One lock, 5 ms of work, 1 ms round trip, 5 s wait timeout. {caption(run)}.",
         n_columns=len(plots),
     )
+
+
+def readme_chart(run):
+    """Return one panel of the flash sale, with labels that need no other page."""
+    labels = {"hash-recipe": "Hand-written Redis lock"}
+    curves = flash_sale_plots(run)[".NET on Redis, 4 processes"]
+    width = 520
+    elements = [
+        *plot(
+            "A flash sale: every request needs the same lock",
+            {labels.get(name, name): points for name, points in curves.items()},
+            "Requests served per second; more is better",
+            width,
+        ),
+        f'<text x="{PLOT_LEFT + width // 2}" y="{PLOT_BOTTOM + 38}" text-anchor="middle" '
+        'fill="#57606a">Requests arriving per second</text>',
+    ]
+    footnote = "Four .NET processes and one Redis. A request holds the lock for 5 ms, or gives up after 5 s."
+    return image([elements], PLOT_BOTTOM + 54, footnote, n_columns=1, panel_width=760)
 
 
 def main():
@@ -366,6 +389,7 @@ def main():
     (DOCS / "benchmarks.md").write_text(page, "utf-8")
     (DOCS / "images/benchmark.svg").write_text(chart(latest["dotnet"]), "utf-8")
     (DOCS / "images/flash-sale.svg").write_text(flash_sale_chart(latest["flash_sale"]), "utf-8")
+    (DOCS / "images/flash-sale-readme.svg").write_text(readme_chart(latest["flash_sale"]), "utf-8")
 
 
 if __name__ == "__main__":
