@@ -168,7 +168,8 @@ libpawl_deps = [hiredis_dep] + platform_deps
 
 if with_etcd
   etcd_messages = custom_target('etcd.pb-c',
-    command: [protoc_command, '--c_out=@OUTDIR@'],
+    command: [protoc, '-I', meson.current_source_dir() / 'backend/etcd', 'etcd.proto',
+      '--c_out=@OUTDIR@'],
     input: 'backend/etcd/etcd.proto',
     output: ['etcd.pb-c.c', 'etcd.pb-c.h'])
   sources += [etcd_messages] + files(

@@ -22,6 +22,15 @@ if libpq_dep.found()
   clients += {'postgresql': {'headers': ['libpq-fe.h'], 'libraries': [libpq_dep]}}
 endif
 
+# For each client, a C expression with the newest functions and constants that pawl needs of it.
+probes = {
+  'etcd': 'nghttp2_session_set_local_window_size(0, NGHTTP2_FLAG_NONE, 0, 0)',
+  'postgresql': 'PQsslInUse(0)',
+  'zookeeper': 'zoo_set_servers_resolution_delay(0, 0) + ZOO_CONTAINER + ZOO_NO_LOG_CLIENTENV',
+}
+# Meson caches a result by the program's text, and would not notice that a client has changed.
+now = run_command(python, '-c', 'import time; print(time.time())', check: true).stdout().strip()
+
 # The optional stores to build: those whose client passes a trial compile and link.
 optional_stores = []
 foreach store, needs : {
@@ -35,16 +44,20 @@ foreach store, needs : {
   is_usable = store in clients
   # The bundled clients have fixed versions, and only ./dev dist knows how to link them.
   if is_usable and not get_option('bundled_openssl')
-    probe = run_command(python, files('probe.py'), store, clients[store]['headers'], check: true)
+    probe = f'/* @now@ */\n'
+    foreach header : clients[store]['headers']
+      probe += f'#include "@header@"\n'
+    endforeach
+    probe += 'int main(void) { return ' + probes[store] + '; }'
     foreach output, args : {'program': [], 'shared library': ['-shared', '-fPIC']}
-      is_usable = is_usable and cc.links(probe.stdout(),
+      is_usable = is_usable and cc.links(probe,
         name: f'@store@ client in a @output@',
-        args: args,
+        args: args + ['-Werror=implicit-function-declaration'],
         dependencies: clients[store]['libraries'] + [openssl_dep, threads_dep])
     endforeach
   endif
   problem = store in clients ? 'too old or does not link' : 'missing or too old'
-  reason = f'its client is @problem@ (needs @needs@)'
+  reason = f'its client is @problem@ (needs @needs@). To check again, delete the build folder.'
   if is_usable
     optional_stores += store
   elif get_option(store).enabled()

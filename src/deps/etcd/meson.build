@@ -8,11 +8,11 @@ endif
 
 # A trial run, because protoc may lack its C plugin, or generate code for another libprotobuf-c.
 # Without env, a protoc that cannot be executed would stop Meson.
-protoc_command = [protoc, '-I', meson.project_source_root() / 'src/backend/etcd', 'etcd.proto']
-trial = run_command('env', protoc_command, '--c_out=' + meson.current_build_dir(), check: false)
+trial = run_command('env', protoc, '-I', meson.current_source_dir(), 'probe.proto',
+  '--c_out=' + meson.current_build_dir(), check: false)
 if trial.returncode() == 0
   clients += {'etcd': {
-    'headers': ['nghttp2/nghttp2.h', meson.current_build_dir() / 'etcd.pb-c.c'],
+    'headers': ['nghttp2/nghttp2.h', meson.current_build_dir() / 'probe.pb-c.c'],
     'libraries': [nghttp2_dep, protobuf_c_dep],
   }}
 endif

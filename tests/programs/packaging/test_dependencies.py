@@ -109,3 +109,18 @@ def test_unusable_clients_are_left_out_unless_they_are_required(tmp_path):
     assert left_out("--reconfigure") == ["etcd", "postgresql"]
     refusal = run(*setup, "--reconfigure", "-Dpostgresql=enabled", env=env, ok=False)
     assert "cannot build the postgresql store" in refusal
+    assert "To check again" in refusal
+
+
+def test_mistake_in_a_backend_is_not_blamed_on_its_client(tmp_path):
+    mistakes = {
+        "etcd": ("etcd.proto", "mesage"),
+        "postgresql": ("backend.c", "PQclaer(result);"),
+        "zookeeper": ("backend.c", "static void zookeeper_helper(void) {}"),
+    }
+    source = tmp_path / "source"
+    shutil.copytree(SOURCE, source, ignore=shutil.ignore_patterns("build*", ".*"))
+    for store, (name, text) in mistakes.items():
+        require_backend(store)
+        write(source, f"src/backend/{store}/{name}", text)
+    run("meson", "setup", "-Dprograms=false", "-Dauto_features=enabled", tmp_path / "build", source)
