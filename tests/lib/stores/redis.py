@@ -195,6 +195,8 @@ class Redis(Store):
         server = RedisServer(
             "--unixsocketperm",
             "700",
+            "--appendfsync",
+            "everysec" if self.temporary else "always",
             folder=self.folder,
             tcp=not unix,
             unix=path if unix else None,
