@@ -72,6 +72,7 @@ def merged_catalog():
         run(
             "xgettext",
             "--omit-header",
+            "--no-location",  # without a header, gettext 1.0 rejects a path that is not ASCII
             "--from-code=UTF-8",
             "-k_",
             "-kN_",

@@ -6,7 +6,6 @@ import os
 import re
 import secrets
 import shlex
-import shutil
 import struct
 import subprocess
 import tempfile
@@ -15,7 +14,7 @@ from pathlib import Path
 
 import redis_format
 import writers
-from cases import BUILD, await_true
+from cases import BUILD, await_true, preload
 from network import Relay
 from pawl_cli import pawl
 from resp import ReplyError
@@ -306,8 +305,7 @@ class Redis(RedisFamily):
             == 0
         )
         rule = shlex.split(subprocess.check_output([f"{BUILD}/bin/pawl", "acl"], text=True))
-        # LD_PRELOAD cannot handle a build path that contains spaces.
-        shim = shutil.copy(f"{BUILD}/tests/lib/libclock_shim.so", folder)
+        shim = preload("lib/libclock_shim.so", folder)
         self.server = RedisServer(
             "--dir",
             self.data,
@@ -327,7 +325,7 @@ class Redis(RedisFamily):
             tls=True,
             appendonly=True,
             folder=tempfile.mkdtemp(dir=folder),
-            env={"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": self.clock},
+            env={**shim, "PAWL_CLOCK_FILE": self.clock},
         )
         self.options = {"server": self.server}
         super().__init__(folder, network, protection, soak)

@@ -3,6 +3,7 @@
 import ctypes
 import os
 import re
+import shutil
 import signal
 import subprocess
 import time
@@ -34,6 +35,20 @@ def die_with_parent():
     for sig in (signal.SIGINT, signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(sig, signal.SIG_DFL)
     ctypes.CDLL(None).prctl(1, signal.SIGKILL)  # PR_SET_PDEATHSIG
+
+
+def preload(library, folder):
+    """Return the environment variables that preload a library, given by its path in build/tests.
+
+    LD_PRELOAD splits at spaces, which the build's path may contain. So it names a copy in `folder`.
+    """
+    copy = Path(folder, Path(library).name)
+    if not copy.exists():  # overwriting a library would crash the processes that have loaded it
+        shutil.copy(Path(BUILD, "tests", library), copy)
+    return {
+        "LD_PRELOAD": str(copy),
+        "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
+    }
 
 
 def _starved_s():

@@ -3,7 +3,6 @@
 import itertools
 import re
 import shlex
-import shutil
 import struct
 import subprocess
 import time
@@ -11,7 +10,7 @@ import time
 import pytest
 
 import redis_format
-from cases import BUILD, await_true
+from cases import await_true, preload
 from pawl_cli import PAWL, environment, pawl, try_lock
 from proxy import Proxy
 from stores.base import free_port
@@ -530,13 +529,13 @@ def test_primary_without_a_replica_stops_before_an_election_can_start(actor):
 
 @pytest.mark.slow
 def test_promoted_replica_whose_clock_is_ahead_grants_nothing_early(tmp_path):
-    shim = shutil.copy(f"{BUILD}/tests/lib/libclock_shim.so", tmp_path)
+    shim = preload("lib/libclock_shim.so", tmp_path)
     (tmp_path / "clock").write_bytes(struct.pack("q", 100 * 10**9))
 
     class Skewed(Cluster):
         def configure(self):
             super().configure()
-            self.members[1].env |= {"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": f"{tmp_path}/clock"}
+            self.members[1].env |= {**shim, "PAWL_CLOCK_FILE": f"{tmp_path}/clock"}
 
     with Skewed(shards=1, more=STABLE) as cluster:
         if is_redis_6(cluster):

@@ -5,7 +5,6 @@ import collections
 import contextlib
 import json
 import re
-import shutil
 import socket
 import sqlite3
 import struct
@@ -16,7 +15,7 @@ import time
 import pytest
 
 from actor import NO_RENEW
-from cases import BUILD, TIMEOUT_S, await_true
+from cases import TIMEOUT_S, await_true, preload
 from orders_harness import Instance
 from pawl_cli import BUSY, DENIED, LOST, REFUSED, UNREACHABLE, pawl, try_lock
 from proxy import Proxy, shut_down
@@ -625,9 +624,9 @@ def test_many_lease_lengths_leave_few_leases_behind(etcd, actor):
 def test_lease_from_before_a_freeze_is_not_reused(etcd, actor, tmp_path, monkeypatch):
     (clock := tmp_path / "clock").write_bytes(struct.pack("q", 0))
     with monkeypatch.context() as patch:
-        patch.setenv("LD_PRELOAD", shutil.copy(f"{BUILD}/tests/lib/libclock_shim.so", tmp_path))
+        for name, value in preload("lib/libclock_shim.so", tmp_path).items():
+            patch.setenv(name, value)
         patch.setenv("PAWL_CLOCK_FILE", str(clock))
-        patch.setenv("ASAN_OPTIONS", "verify_asan_link_order=0", prepend=":")
         client = actor(etcd.url)
     share_a_lease(client)
     old = lease_of(etcd, "other")

@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 import stores
-from cases import BUILD, DIES_WITH_PARENT, await_true, skip_unless_permitted
+from cases import BUILD, DIES_WITH_PARENT, await_true, preload, skip_unless_permitted
 from pawl_cli import (
     BUSY,
     DENIED,
@@ -66,18 +66,10 @@ def hold_without_a_process(store):
     pawl(store, "acquire", "--lease", "1h", "k", code=0)
 
 
-def preloaded(store, library):
-    """LD_PRELOAD cannot handle a build path that contains spaces."""
-    return {
-        "LD_PRELOAD": shutil.copy(f"{BUILD}/tests/{library}", store.folder),
-        "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
-    }
-
-
 def clock_offset(store, offset_s):
     """The environment of a process whose wall clock is wrong."""
     (clock := store.folder / "clock").write_bytes(struct.pack("q", offset_s * 10**9))
-    return {**preloaded(store, "lib/libclock_shim.so"), "PAWL_CLOCK_FILE": str(clock)}
+    return {**preload("lib/libclock_shim.so", store.folder), "PAWL_CLOCK_FILE": str(clock)}
 
 
 def another_boot(store):
@@ -292,7 +284,10 @@ def test_steps_of_the_wall_clock_end_no_lease_and_lower_no_token(store):
 
 def test_tokens_are_reserved_by_one_flush_and_not_by_one_per_grant(store, actor, monkeypatch):
     (fails := store.folder / "flushes-fail").touch()
-    env = {**preloaded(store, "programs/orders/libsync_shim.so"), "PAWL_SYNC_FAILS": str(fails)}
+    env = {
+        **preload("programs/orders/libsync_shim.so", store.folder),
+        "PAWL_SYNC_FAILS": str(fails),
+    }
     for _ in range(2):  # the second process must not rely on what the first could not flush
         assert "cannot flush" in try_with(store, **env).err
     fails.unlink()

@@ -5,7 +5,6 @@ The recovery period is the default of 30 s, so a lock that is granted within a t
 
 import re
 import shlex
-import shutil
 import struct
 import subprocess
 
@@ -13,7 +12,7 @@ import pytest
 
 import redis_format
 from actor import Actor
-from cases import BUILD, await_true
+from cases import await_true, preload
 from pawl_cli import REFUSED, UNKNOWN, pawl, try_lock
 from stores.base import free_port
 from stores.cluster import Cluster
@@ -360,14 +359,14 @@ def test_source_of_a_migration_proves_nothing(resets_statistics):
 
 @pytest.mark.slow
 def test_doctor_compares_the_clocks_of_the_replicas(tmp_path):
-    shim = shutil.copy(f"{BUILD}/tests/lib/libclock_shim.so", tmp_path)
+    shim = preload("lib/libclock_shim.so", tmp_path)
     clock = tmp_path / "clock"
     clock.write_bytes(bytes(8))
 
     class Skewed(Sentinel):
         def configure(self):
             super().configure()
-            self.servers[1].env |= {"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": str(clock)}
+            self.servers[1].env |= {**shim, "PAWL_CLOCK_FILE": str(clock)}
 
     def lead_s():
         lead_ms, side = re.search(

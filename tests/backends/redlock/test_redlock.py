@@ -7,7 +7,7 @@ import pytest
 
 import redis_format
 from actor import NO_RENEW
-from cases import BUILD, await_true
+from cases import await_true, preload
 from pawl_cli import pawl, try_lock
 from stores.base import free_port
 from stores.redis import RedisServer
@@ -194,7 +194,7 @@ def test_tokens_increase_with_skewed_clocks_and_changing_majorities(redlock, act
     (tmp_path / "offset").write_bytes(struct.pack("q", 7 * 86400 * 10**9))
     for node in redlock.members[:2]:
         node.env.update(
-            LD_PRELOAD=f"{BUILD}/tests/lib/libclock_shim.so",
+            preload("lib/libclock_shim.so", tmp_path),
             PAWL_CLOCK_FILE=str(tmp_path / "offset"),
         )
         node.restart()

@@ -34,6 +34,8 @@ def java(*jars):
             if "org/apache/zookeeper/server/ContainerManager.class" not in server.namelist():
                 raise Unavailable(f"{CLASSPATH} is too old: it has no container nodes")
     return [
+        "env",
+        "LC_ALL=C.UTF-8",  # in the C locale, Java fails in a folder whose name is not ASCII
         find_program("java", error=Unavailable),
         "-Xmx256m",
         "-XX:+UseSerialGC",

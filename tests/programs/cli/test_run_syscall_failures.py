@@ -3,7 +3,6 @@
 import collections
 import errno
 import os
-import shutil
 import signal
 import struct
 import time
@@ -11,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
+from cases import preload
 from clitest import (
-    BUILD,
     LOST,
     REFUSED,
     Redis,
@@ -33,7 +32,7 @@ pytestmark = pytest.mark.skipif(
     "PAWL_SANITIZE" in os.environ, reason="nothing can be preloaded before a sanitizer"
 )
 
-SHIM = os.path.join(BUILD, "tests", "programs", "cli", "libcalls_shim.so")
+SHIM = "programs/cli/libcalls_shim.so"
 # Errors to inject for each call.
 ERRORS = {
     "dup2": ["EMFILE"],
@@ -63,7 +62,7 @@ def run_once(redis, lease_ms, disturb, fails=""):
     with folder() as top:
         pids, calls = os.path.join(top, "pids"), os.path.join(top, "calls")
         job = f"echo $$ >>{pids}; sleep 300 >&- 2>&- & echo $! >>{pids}; wait"
-        env = environment(redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls, PAWL_CALL_FAILS=fails)
+        env = environment(redis, **preload(SHIM, top), PAWL_CALLS=calls, PAWL_CALL_FAILS=fails)
         with started(
             redis, "run", "--lease", f"{lease_ms}ms", "k", "--", "sh", "-c", job, env=env
         ) as run:
@@ -137,7 +136,7 @@ def test_job_does_not_start_after_the_lock_expired(redis, top):
             "--",
             "touch",
             mark,
-            env=environment(redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls, PAWL_CALL_FAILS=fails),
+            env=environment(redis, **preload(SHIM, top), PAWL_CALLS=calls, PAWL_CALL_FAILS=fails),
         )
 
     with run() as whole:
@@ -173,8 +172,8 @@ def test_job_starts_once_a_new_lock_is_confirmed(redis, top):
                 time.sleep(0.3)
             return data
 
-    shim = shutil.copy(os.path.join(BUILD, "tests", "lib", "libclock_shim.so"), top)
-    env = environment(redis, LD_PRELOAD=shim, PAWL_CLOCK_FILE=str(clock))
+    shim = preload("lib/libclock_shim.so", top)
+    env = environment(redis, **shim, PAWL_CLOCK_FILE=str(clock))
     with (
         JumpDuringAcquire(redis.socket) as proxy,
         started(redis, "run", "--url", proxy.url, "job-lock", "--", "echo", "ran", env=env) as run,
@@ -187,7 +186,7 @@ def test_job_is_killed_if_the_supervisor_hangs_right_after_the_fork(redis, top):
     calls, pids = os.path.join(top, "calls"), os.path.join(top, "pids")
     # The supervisor calls setpgid() for itself, for the group leader and then for the job.
     env = environment(
-        redis, LD_PRELOAD=SHIM, PAWL_CALLS=calls, PAWL_CALL_FAILS="0.1 setpgid 3 stop"
+        redis, **preload(SHIM, top), PAWL_CALLS=calls, PAWL_CALL_FAILS="0.1 setpgid 3 stop"
     )
     with started(
         redis,

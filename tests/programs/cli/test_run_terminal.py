@@ -33,7 +33,9 @@ def shell_on(redis):
         "--norc",
         "--noprofile",
         "-i",
-        env=environment(redis, PS1="ready> ", TERM="xterm", PAWL=PAWL),
+        env=environment(
+            redis, PS1="ready> ", TERM="xterm", PATH=f"{os.path.dirname(PAWL)}:{os.environ['PATH']}"
+        ),
     )
     shell.await_text("ready> ")
     return shell
@@ -45,7 +47,7 @@ def test_each_ctrl_c_reaches_the_job_exactly_once(redis, top):
         script = os.path.join(top, "recorder.py")
         with open(script, "w", encoding="utf-8") as out:
             out.write(RECORDER)
-        shell.type(f"$PAWL run k -- /usr/bin/python3 -S {script} {log} {ready} SIGINT,SIGUSR1\n")
+        shell.type(f"pawl run k -- /usr/bin/python3 -S {script} {log} {ready} SIGINT,SIGUSR1\n")
         await_text(ready)
         for presses in (1, 2):
             shell.type("\x03")
@@ -65,7 +67,7 @@ def test_ctrl_c_ends_job_and_script(redis):
     with shell_on(redis) as shell:
         with folder() as top:
             shell.type(
-                f"for i in 1 2; do $PAWL run k -- sh -c 'echo $$ >{top}/in; exec sleep 60'; done\n"
+                f"for i in 1 2; do pawl run k -- sh -c 'echo $$ >{top}/in; exec sleep 60'; done\n"
             )
             await_text(f"{top}/in")
             shell.type("\x03")
@@ -92,7 +94,7 @@ def test_ctrl_z_fg_and_bg(redis, top):
     with shell_on(redis) as shell:
         ready = os.path.join(top, "ready")
         line = f"echo $$ >{ready}; exec sleep 60"
-        shell.type(f"$PAWL run --lease 600ms k -- sh -c '{line}'\n")
+        shell.type(f"pawl run --lease 600ms k -- sh -c '{line}'\n")
         pid = int(await_text(ready))
         await_true(lambda: state_of(pid) == "S", "sleeps")
         shell.type("\x1a")
@@ -116,7 +118,7 @@ def test_ctrl_z_fg_and_bg(redis, top):
 
 def test_ctrl_z_and_bg_while_a_daemon_is_waited_for(redis, top):
     with shell_on(redis) as shell:
-        shell.type(f"$PAWL run --leftover wait k -- sh -c 'sleep 60 & echo $! >{top}/pid'\n")
+        shell.type(f"pawl run --leftover wait k -- sh -c 'sleep 60 & echo $! >{top}/pid'\n")
         shell.await_text("holding the lock")
         pid = int(read_file(f"{top}/pid"))
         shell.type("\x1a")
@@ -132,7 +134,7 @@ def test_ctrl_z_while_the_job_is_being_started(redis, top):
     """A long PATH makes the moment between fork and exec long enough to hit."""
     with shell_on(redis) as shell:
         with open(f"{top}/start", "w", encoding="utf-8") as out:
-            out.write("PATH=" + "/-:" * 40000 + "$PATH\nexec $PAWL run k -- sleep 60\n")
+            out.write("PATH=" + "/-:" * 40000 + "$PATH\nexec pawl run k -- sleep 60\n")
         shell.type(f"sh {top}/start\n")
         await_true(lambda: held(redis), "held")
         children = "/proc/{0}/task/{0}/children".format(supervisor_of(redis))
@@ -154,7 +156,7 @@ def test_ctrl_z_while_waiting_leaves_the_queue(redis, top):
         mark = os.path.join(top, "mark")
         with started(redis, "run", "k", "--", "sleep", "60") as holder:
             await_true(lambda: held(redis), "held")
-            shell.type(f"$PAWL run k -- touch {mark}\n")
+            shell.type(f"pawl run k -- touch {mark}\n")
             await_true(lambda: queued(redis), "a waiter")
             shell.type("\x1a")
             shell.await_text("Stopped")
@@ -189,17 +191,17 @@ def test_ctrl_z_has_no_effect_without_job_control(redis):
 
 def test_reading_the_terminal_and_pipelines(redis, top):
     with shell_on(redis) as shell:
-        shell.type("$PAWL run k -- sh -c 'echo ask$((1+1)); read x; echo got:$x; stty size'\n")
+        shell.type("pawl run k -- sh -c 'echo ask$((1+1)); read x; echo got:$x; stty size'\n")
         shell.await_text("ask2")
         shell.type("hello\n")
         shell.await_text("got:hello")
         shell.await_text("24 80")
-        shell.type("$PAWL run k -- seq 3 | sh -c 'cat; read x </dev/tty; echo tty:$x'\n")
+        shell.type("pawl run k -- seq 3 | sh -c 'cat; read x </dev/tty; echo tty:$x'\n")
         shell.await_text("3\r\n")
         shell.type("more\n")
         shell.await_text("tty:more")
         shell.await_text("ready> ")
-        shell.type(f"$PAWL run k -- sh -c 'echo $$ >{top}/pid; exec cat' &\n")
+        shell.type(f"pawl run k -- sh -c 'echo $$ >{top}/pid; exec cat' &\n")
         pid = int(await_text(f"{top}/pid"))
         front = parent_of(supervisor_of(redis))
         await_true(lambda: state_of(pid) == state_of(front) == "T", "stopped by SIGTTIN")
@@ -234,7 +236,7 @@ def test_a_closed_terminal_ends_the_job():
             line = f"echo $$ >{top}/pid; exec sleep 60"
             if with_shell:
                 terminal = shell_on(redis)
-                terminal.type(f"$PAWL run k -- sh -c '{line}'\n")
+                terminal.type(f"pawl run k -- sh -c '{line}'\n")
             else:
                 terminal = Terminal(
                     PAWL, "run", "k", "--", "sh", "-c", line, env=environment(redis)
@@ -251,7 +253,7 @@ def test_terminal_is_restored_after_the_job_is_killed(redis, top):
         for job in ("sh -c 'stty -echo -icanon; sleep 60'", "bash --norc -i"):
             with open(f"{top}/script", "w", encoding="utf-8") as script:
                 script.write(
-                    f"$PAWL run --lease 500ms --max-hold 500ms k -- {job}\n"
+                    f"pawl run --lease 500ms --max-hold 500ms k -- {job}\n"
                     "read -p 'name? ' name; echo \"name=$name\"\n"
                 )
             shell.type(f"sh {top}/script\n")
@@ -270,7 +272,7 @@ def test_pager_keeps_its_terminal_modes_after_the_job_is_killed(redis, top):
                 f"read pid; stty -echo -icanon </dev/tty; echo $pid >{top}/pid; cat\n"
                 "read key </dev/tty; stty sane </dev/tty\n"
             )
-        shell.type(f"$PAWL run k -- sh -c 'echo $$; exec sleep 60' | sh {top}/pager\n")
+        shell.type(f"pawl run k -- sh -c 'echo $$; exec sleep 60' | sh {top}/pager\n")
         pid = int(await_text(f"{top}/pid"))
         front = parent_of(supervisor_of(redis))
         os.kill(pid, signal.SIGTERM)

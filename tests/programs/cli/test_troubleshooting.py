@@ -11,7 +11,8 @@ import threading
 import pytest
 
 import redis_format
-from clitest import BUILD, PAWL, SOURCE, Redis, await_true, pawl, read_file, started
+from cases import preload
+from clitest import PAWL, SOURCE, Redis, await_true, pawl, read_file, started
 
 PAGE = read_file(os.path.join(SOURCE, "docs", "troubleshooting.md"))
 QUESTIONS = {"No fencing", "Ignored failure", "Early release"}
@@ -108,11 +109,11 @@ def test_lease_mistakes(redis):
 
 
 def test_diagnoses_clock_steps(top):
-    shim = os.path.join(BUILD, "tests", "lib", "libclock_shim.so")
+    shim = preload("lib/libclock_shim.so", top)
     path = os.path.join(top, "clock")
     with open(path, "wb") as out:
         out.write(bytes(ctypes.c_int64(90 * 10**9)))
-    with Redis(env={"LD_PRELOAD": shim, "PAWL_CLOCK_FILE": path}) as redis:
+    with Redis(env={**shim, "PAWL_CLOCK_FILE": path}) as redis:
         expect_output(redis, "Clock step")
         with open(path, "r+b") as out:
             out.write(bytes(ctypes.c_int64(-90 * 10**9)))

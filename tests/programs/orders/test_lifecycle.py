@@ -1,14 +1,13 @@
 """Waiting, overload, shutdown, and outages of the lock store and the database."""
 
 import contextlib
-import os
 import resource
 import sqlite3
 import time
 
 import pytest
 
-from cases import BUILD, await_true
+from cases import await_true, preload
 from orders_harness import read_reply
 from redis_format import queue_keys
 
@@ -152,9 +151,8 @@ def test_failed_commit_has_an_unknown_outcome(start, tmp_path):
     broken = tmp_path / "broken"
     service = start(
         env={
-            "LD_PRELOAD": f"{BUILD}/tests/programs/orders/libsync_shim.so",
+            **preload("programs/orders/libsync_shim.so", tmp_path),
             "PAWL_SYNC_FAILS": str(broken),
-            "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
         }
     )
     broken.touch()
