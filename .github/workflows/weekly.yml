@@ -73,9 +73,14 @@ jobs:
       PAWL_REQUIRE_FAULTS: ""
       # Ubuntu 22.04's etcd and ZooKeeper are too old.
       PAWL_REQUIRE_STORES: ${{ matrix.image != 'ubuntu:22.04' && '1' || '' }}
+    defaults:
+      run:
+        working-directory: 我的 项目 # a user's path can have spaces, and need not be ASCII
     steps:
       - uses: actions/checkout@v4
-      - run: ./dev run --detach && examples/orders/verify.sh --logs .run && ./dev stop
+        with:
+          path: 我的 项目
+      - run: ./dev run --detach && examples/orders/verify.sh --port 5000 --logs .run && ./dev stop
       - run: ./dev test
       # The Python binding depends on internals of FastAPI and Django.
       - run: ./dev test --all bindings/python
