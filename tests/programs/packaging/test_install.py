@@ -285,7 +285,8 @@ def test_uninstalled_package_file_is_found():
         ["pkg-config", "--libs", "pawl"],
         check=True,
         capture_output=True,
-        text=True,
+        encoding="latin-1",  # pkgconf escapes each byte of a character that is not ASCII
         env=dict(os.environ, PKG_CONFIG_PATH=folder),
     )
-    assert "-L" + os.path.join(BUILD, "src") in shlex.split(done.stdout), done.stdout
+    flags = [flag.encode("latin-1") for flag in shlex.split(done.stdout)]
+    assert os.fsencode(f"-L{BUILD}/src") in flags, done.stdout
