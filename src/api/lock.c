@@ -244,6 +244,7 @@ static void post_operation(struct pawli_operation *op, void (*deliver)(struct pa
 int pawl_lock_release(struct pawl_lock *lock)
 {
     struct pawli_operation *op;
+    int lost = 0;
     int rc = check_handle(lock);
 
     if (rc < 0)
@@ -251,7 +252,11 @@ int pawl_lock_release(struct pawl_lock *lock)
     op = pawli_handle_release_op(lock, false);
     if (op == NULL)
         return pawli_status(PAWL_ENOTHELD);
-    return pawli_operation_run(op, pawli_after_ns(lock->client->opts.release_timeout_ms));
+    /* If the event loop is stalled, the call times out. That error must not hide a known loss. */
+    for (size_t i = 0; i < lock->n_parts && lost == 0; i++)
+        lost = atomic_load(&lock->parts[i]->lease->lost);
+    rc = pawli_operation_run(op, pawli_after_ns(lock->client->opts.release_timeout_ms));
+    return lost != 0 ? pawli_status(lost) : rc;
 }
 
 int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)

@@ -34,6 +34,7 @@ def test_failover_without_recovery_period_grants_twice():
         pytest.param([93403], id="killed_during_a_callback"),
         pytest.param([66929], id="renewal_in_flight_at_the_maximum_hold"),
         pytest.param([17833], id="owner_of_a_detached_hold_gets_the_same_token_again"),
+        pytest.param([179884509010610], id="blocking_release_of_a_lost_lock_with_a_stalled_loop"),
     ],
 )
 def test_seed_that_once_failed(args):
