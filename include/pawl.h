@@ -691,7 +691,8 @@ int pawl_lock_acquire(struct pawl_client *client, const char *name,
  * within the minimum hold time, the result is an error unless the store confirms the release.
  *
  * @retval PAWL_OK         The owner no longer holds the lock. The minimum hold time applies, unless
- *                         the lock was revoked.
+ *                         the lock was revoked. On Redlock, a release without that time can
+ *                         overlook the owner's holds in other clients.
  * @retval PAWL_STILL_HELD The owner had other holds on the lock. They may be lost by now.
  * @retval PAWL_ENOTHELD   This handle was already released.
  * @retval PAWL_ELOST_*    The lock was lost before the release.

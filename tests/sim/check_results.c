@@ -22,8 +22,9 @@ enum fact {
     KEEPS_MIN_HOLD = 1 << 9, /* the minimum hold is stored, is over, or is canceled by a revoke */
     HAS_TARGET = 1 << 10,    /* a holder matches the token of the force-release */
     LACKS_TARGET = 1 << 11,  /* none does */
-    TARGET_IS_ENDED =
-        1 << 12 /* the holder with forced_token is gone, or revoked if that is enough */
+    HAS_ID = 1 << 12,        /* the hold id is stored with any token; a text names no token */
+    /* The holder with forced_token is gone, or revoked if that is enough. */
+    TARGET_IS_ENDED = 1 << 13
 };
 
 /* ---- observing ---- */
@@ -63,8 +64,10 @@ static unsigned observe_owner(const struct sim_observer *observer, struct sim_ob
 
         if (strcmp(holder->owner, hold->owner) != 0)
             continue;
-        if (sim_has_id(holder, hold->id))
+        if (sim_has_id(holder, hold->id)) {
+            facts |= HAS_ID;
             seen->granted_ms = holder->granted_ms;
+        }
         if (holder->n_ids > 0) {
             facts |= observe_own_holder(observer, holder, now_ms);
             has_token |= holder->token == hold->token;
@@ -278,10 +281,14 @@ void sim_judge_extend(const struct sim_observer *observer, struct sim_handle *ha
 static void judge_last_release(const struct sim_observer *observer, const char *call)
 {
     const struct sim_client *client = observer->client;
+    /* A Redlock node that never had the hold gets no request, and counts as free. */
+    bool may_overlook_holds = client->w->plan.store == SIM_REDLOCK &&
+                              strstr(observer->hold.owner, ":actor") == NULL &&
+                              client->w->now_ns >= observer->hold.min_hold_end_ns;
 
     if (!store_showed(observer, LACKS_HOLD))
         reject(client, call, 0, "the store has kept the hold");
-    if (!any_showed(observer, LACKS_OWNER))
+    if (!any_showed(observer, LACKS_OWNER) && !may_overlook_holds)
         reject(client, call, 0, "the owner has other holds");
     if (client->w->now_ns < observer->hold.min_hold_end_ns &&
         !store_showed(observer, KEEPS_MIN_HOLD))
@@ -314,7 +321,7 @@ void sim_judge_release_by_text(const struct sim_observer *observer, int result)
     else if (result == PAWL_STILL_HELD && !any_showed(observer, HAS_OWNER))
         reject(client, call, result, "the owner had no hold");
     /* A recovering server also confirms the release of a hold that it may have lost. */
-    if (result >= 0 && client->w->plan.recovery_ms == 0 && !any_showed(observer, HAS_HOLD))
+    if (result >= 0 && client->w->plan.recovery_ms == 0 && !any_showed(observer, HAS_ID))
         reject(client, call, result, "the store never had the hold");
 }
 
