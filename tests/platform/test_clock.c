@@ -67,7 +67,7 @@ static void lease_that_ended_in_a_freeze_is_not_reclaimed(void **state)
     lock = acquire_ok(client, "job", 30000, 0);
     server_do(s, "FLUSHALL");
     atomic_fetch_add(&wall_offset_ns, HOUR_NS);
-    EXPECT_RESULT(pawl_lock_extend(lock, 30000), PAWL_EDEADLINE);
+    EXPECT_RESULT(pawl_lock_extend(lock, 30000), PAWL_EUNCONFIRMED);
     EXPECT_RESULT(pawl_lock_check(lock), PAWL_EUNCONFIRMED);
     assert_false(exists(s, "job"));
     pawl_lock_free(lock);
