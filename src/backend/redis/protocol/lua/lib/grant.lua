@@ -128,16 +128,15 @@ end
 -- unless it must stay until its minimum hold time has passed. Returns a result code of release.lua,
 -- the number of holds that the owner has left, and the server's error, if any.
 local function release_hold(record, owner, id, min_hold_ms, token)
-  -- A client repeats a release whose reply was lost. That its hold is gone would not prove the
-  -- minimum hold, so confirm the release again if the holder stays for that time.
-  if min_hold_ms > 0 then
-    --@import find_released_holder
-    local released = find_released_holder(record, owner, token)
-    if released and released.min_hold_ms >= min_hold_ms then return PAWL_OK, 0 end
-  end
   local holder = find_holder(record, owner)
-  if not holder then return PAWL_ENOTHELD, 0 end
-  if not remove_hold(holder, id) then return PAWL_ENOTHELD, (count_holds(holder)) end
+  if not (holder and remove_hold(holder, id)) then
+    -- A client repeats a release whose reply was lost. That its hold is gone would not prove the
+    -- minimum hold, so confirm the release again if the holder stays for that time.
+    --@import find_released_holder
+    local released = min_hold_ms > 0 and find_released_holder(record, owner, token)
+    if released and released.min_hold_ms >= min_hold_ms then return PAWL_OK, 0 end
+    return PAWL_ENOTHELD, holder and count_holds(holder) or 0
+  end
   holder.min_hold_ms = math.max(holder.min_hold_ms, min_hold_ms)
   local stay_ms = holder.min_hold_ms - math.max(record.now_ms - holder.granted_ms, 0)
   if holder.holds == '' and (stay_ms <= 0 or holder.revoked) then
