@@ -102,7 +102,8 @@ class Hold:
     def release(self) -> None:
         """Release this hold. Repeating the call does nothing.
 
-        If the store does not confirm the release, it is logged and retried in the background.
+        If the store does not confirm the release, it is retried in the background, and logged if
+        that fails too. So a normal return does not prove that min_hold was stored.
 
         Raises:
             LockLost: The lock was lost, or reached its maximum hold time, before the release.
