@@ -145,12 +145,31 @@ void sim_observers_update(struct sim_world *w)
     }
 }
 
-/* A client can keep a waiter behind its earlier waiters, without a request. On Redlock those poll
- * the lock, so it can be free meanwhile, and no queue needs to show them. */
+/* Returns how many servers have shown at least one of @facts. */
+static int count_servers(const struct sim_observer *observer, unsigned facts)
+{
+    int count = 0;
+
+    for (int i = 0; i < SIM_NODES_MAX; i++)
+        count += (observer->server[i].facts & facts) != 0;
+    return count;
+}
+
+static bool any_showed(const struct sim_observer *observer, unsigned facts)
+{
+    return count_servers(observer, facts) > 0;
+}
+
+/* A client can keep a waiter behind its earlier waiters, without a request. That waiter relies on
+ * their replies, which the server may have sent before its own call began. On Redlock they also
+ * poll the lock, so it can be free meanwhile, and no queue needs to show them. */
 static bool has_earlier_waiter(const struct sim_observer *observer, struct pawli_list *observers)
 {
+    bool polls = observer->client->w->plan.store == SIM_REDLOCK;
+
     FOR_EACH (struct sim_observer, other, observers, link)
-        if (other->client == observer->client && other->waits)
+        if (other->client == observer->client && other->waits &&
+            (polls || any_showed(other, IN_USE)))
             return true;
     return false;
 }
@@ -161,8 +180,7 @@ void sim_observer_start(struct sim_observer *observer)
     struct pawli_list *observers = &w->check->lock[observer->hold.lock].observers;
 
     observer->started_ns = w->now_ns;
-    observer->is_behind_waiter =
-        w->plan.store == SIM_REDLOCK && has_earlier_waiter(observer, observers);
+    observer->is_behind_waiter = has_earlier_waiter(observer, observers);
     pawli_list_append(observers, &observer->link);
     for (int i = 0; i < MAX(w->plan.n_nodes, 1); i++) {
         const struct fr_db *db = sim_server_db(w, i);
@@ -183,21 +201,6 @@ void sim_observer_stop(struct sim_observer *observer)
 }
 
 /* ---- judging ---- */
-
-/* Returns how many servers have shown at least one of @facts. */
-static int count_servers(const struct sim_observer *observer, unsigned facts)
-{
-    int count = 0;
-
-    for (int i = 0; i < SIM_NODES_MAX; i++)
-        count += (observer->server[i].facts & facts) != 0;
-    return count;
-}
-
-static bool any_showed(const struct sim_observer *observer, unsigned facts)
-{
-    return count_servers(observer, facts) > 0;
-}
 
 static bool store_showed(const struct sim_observer *observer, unsigned facts)
 {
