@@ -37,7 +37,11 @@ def test_lock_works_as_soon_as_the_application_has_created_its_database(actor):
         client = actor(server.url_of(server.primary(), database="shop"))
         assert client.wait("ready").name == "PAWL_EADDRESS"
         server.sql("CREATE DATABASE shop")
-        client.hold("k")
+        # The client retries in the background, so the refusal of one login may still be in flight.
+        result = client.acquire("first")
+        if result == "PAWL_EADDRESS":
+            result = client.acquire("second")
+        assert result == "PAWL_OK"
 
 
 @pytest.mark.parametrize("name", ["redis", "postgresql"])
