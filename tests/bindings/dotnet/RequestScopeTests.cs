@@ -275,6 +275,42 @@ public sealed class RequestScopeTests
         Assert.IsType<LockLostException>(thrown);
     }
 
+    public static MatrixTheoryData<string, string> CaughtLosses => new(["mvc", "minimal"], ["endpoint", "linked token", "re-entry", "service"]);
+
+    [Theory, MemberData(nameof(CaughtLosses))]
+    public async Task AnEndpointThatCatchesALossFindsItsTokenCanceled(string style, string shape)
+    {
+        using var redis = new RedisServer();
+        await using var app = await WebApp.StartAsync(redis.Url);
+        var canceled = new TaskCompletionSource<bool>();
+        Task Lose(HttpContext http, ILockHandle handle)
+        {
+            // The newest callback runs first, so this one delays those of pawl.
+            http.GetLock("k").LostToken.Register(() => canceled.Task.Wait(Long));
+            redis.Send("DEL k");
+            return handle.ExtendAsync(Seconds(60));
+        }
+        app.Work.Middleware = async (http, next) =>
+        {
+            using var linked = CancellationTokenSource.CreateLinkedTokenSource(http.RequestAborted);
+            if (shape == "linked token") // as with UseRequestTimeouts
+                http.RequestAborted = linked.Token;
+            await next();
+        };
+        app.Work.Run = async (http, ct) =>
+        {
+            await Assert.ThrowsAsync<LockLostException>(() => shape switch
+            {
+                "service" => http.RequestServices.GetRequiredService<IScopedLocks>().RunAndHoldAsync("k", _ => Lose(http, http.GetLock("k"))),
+                "re-entry" => app.Locks.RunAsync("k", (nested, _) => Lose(http, nested)),
+                _ => Lose(http, http.GetLock()),
+            });
+            canceled.SetResult(ct.IsCancellationRequested && http.RequestAborted.IsCancellationRequested);
+        };
+        var (status, _) = await app.PostAsync(shape == "service" ? $"{style}/unlocked" : $"{style}/empty");
+        Assert.Equal((503, true), (status, await canceled.Task.WaitAsync(Long)));
+    }
+
     [Theory, MemberData(nameof(Styles))]
     public async Task ADisconnectDoesNotReleaseTheLockUnderACommit(string style)
     {

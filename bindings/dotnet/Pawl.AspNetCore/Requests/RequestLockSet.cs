@@ -97,6 +97,15 @@ internal sealed class RequestLockSet : LockSet
 
     public override void OnThrowingLoss() => TakeLoss(cause: null);
 
+    public override void CancelRequestIfLost()
+    {
+        lock (StateLock)
+        {
+            if (HasUnreportedLoss)
+                CancelRequestAborted();
+        }
+    }
+
     /// <summary>
     /// Lets the request continue if its client disconnects. Call it before acquiring a lock with a minimum hold time.
     /// </summary>
@@ -275,9 +284,7 @@ internal sealed class RequestLockSet : LockSet
             }
             if (loss is not null)
             {
-                // Cancel RequestAborted here, because the LostToken callback that normally does so may not have run
-                // yet.
-                _ = cancellation.Source.CancelAsync();
+                CancelRequestAborted();
                 if (http.Response.HasStarted)
                     LateFailure ??= loss;
             }
@@ -340,6 +347,17 @@ internal sealed class RequestLockSet : LockSet
         }
     }
 
+    /// <summary>
+    /// Cancels <c>RequestAborted</c> now, because the <c>LostToken</c> callbacks that normally do so may not have run
+    /// yet. The caller holds StateLock, so the application's callbacks are left to the thread pool.
+    /// </summary>
+    private void CancelRequestAborted()
+    {
+        _ = cancellation.Source.CancelAsync();
+        foreach (var watch in watches)
+            _ = watch.LinkedSource?.CancelAsync();
+    }
+
     private void CancelAtLoss()
     {
         CancellationTokenSource? source;
@@ -357,6 +375,7 @@ internal sealed class RequestLockSet : LockSet
         if (http.RequestAborted == cancellation.Source.Token)
             return http.RequestAborted;
         var linked = CancellationTokenSource.CreateLinkedTokenSource(http.RequestAborted);
+        watch.LinkedSource = linked;
         watch.Link = watch.Handle.LostToken.Register(linked.Cancel);
         http.Response.RegisterForDispose(linked);
         // Disposal runs in reverse order, so the callback is removed before the source that it cancels is disposed.
@@ -391,7 +410,8 @@ internal sealed class RequestLockSet : LockSet
 
         // True while RunAsync is running the application's filters and the endpoint under this lock.
         public bool SurroundsEndpoint { get; set; }
-        // The callback by which a loss cancels the token that LinkRequestAborted created, if it created one.
+        // The source that LinkRequestAborted created, if any, and the callback by which a loss cancels it.
+        public CancellationTokenSource? LinkedSource { get; set; }
         public CancellationTokenRegistration Link { get; set; }
     }
 

@@ -374,6 +374,8 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     public LockLostException CreateLostException(Exception? cause)
     {
         var reason = Check().Loss.GetValueOrDefault();
+        // An endpoint may catch the exception and commit with its token before LossNotifier has canceled that token.
+        LockSet.CurrentRequest?.CancelRequestIfLost();
         var explanation = reason switch
         {
             LockLossReason.Taken => "it was deleted, or has another owner",

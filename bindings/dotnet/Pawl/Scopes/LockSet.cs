@@ -86,6 +86,12 @@ internal class LockSet(LockSet? requestLocks)
     /// </summary>
     public virtual void OnThrowingLoss() { }
 
+    /// <summary>
+    /// If this set belongs to an HTTP request that has lost a lock, cancels <c>RequestAborted</c> before it returns.
+    /// Unlike <see cref="OnThrowingLoss"/>, it does not mark the loss as reported.
+    /// </summary>
+    public virtual void CancelRequestIfLost() { }
+
     public KeptLock? Find(ILockProvider provider, string name) =>
         Array.Find(locks, held => held.Provider == provider && held.Request.NameArray.Contains(name));
 
