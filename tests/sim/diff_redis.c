@@ -23,6 +23,7 @@
 /* The fake runs a script at one instant, while the clock of the real server advances. The TTLs on
  * the two servers may therefore differ by less than this. */
 #define TTL_TOLERANCE_MS 20
+#define RENEWAL_LEASE_MS 600000
 
 struct diff {
     struct sim_rng rng;
@@ -262,7 +263,8 @@ static void make_script(struct diff *d)
 
         plain(d, "0");
         word(d, "%lld", now_us + 1000000);
-        word(d, "@%032llx\n %s 600000 \n600000\n%032llx:o\n\n", id, token(d), id % 4);
+        word(d, "@%032llx\n %s %d \n%d\n%032llx:o\n\n", id, token(d), RENEWAL_LEASE_MS,
+             RENEWAL_LEASE_MS, id % 4);
         end_fields(d);
     } else if (text == &pawli_script_force) {
         plain(d, "0");
@@ -301,6 +303,20 @@ static void flatten(const redisReply *reply, struct fr_out *out)
         fr_nil(out);
         break;
     }
+}
+
+/* renew.lua leaves out a lock that got exactly its lease. Adds that lock's index, result and TTL,
+ * so that the reply matches one whose TTL differs within the tolerance. */
+static void expand_renewal(struct fr_out *out)
+{
+    static const char success[] = "*2\r\n:0\r\n";
+
+    if (out->len < strlen(success) || memcmp(out->data, success, strlen(success)) != 0)
+        return;
+    out->data[1] = '5';
+    fr_int(out, 1);
+    fr_int(out, 0);
+    fr_int(out, RENEWAL_LEASE_MS);
 }
 
 /* Lines match if they are equal, errors with the same code, or nearly equal times. */
@@ -422,6 +438,10 @@ static bool run_both(struct diff *d)
     d->fake.db.now_us = now_us;
     d->near_expiry = d->near_expiry || near_expiry(d);
     fr_execute(&d->fake, d->argv, d->argc, &d->fake_out);
+    if (script && d->argv[1].data == pawli_script_renew.text) {
+        expand_renewal(&d->real_out);
+        expand_renewal(&d->fake_out);
+    }
     d->fake_listener.out.len = 0;
     note_history(d);
     d->n_commands++;
