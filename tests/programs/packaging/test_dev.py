@@ -265,9 +265,9 @@ def test_unset_pkg_config_path_is_forgotten(tmp_path):
     make_empty_checkout(tmp_path)
     write(tmp_path, "private.pc", "Name: private\nDescription:\nVersion: 1\n")
     write(tmp_path, "meson.build", "project('x')\ndependency('private', method: 'pkg-config')\n")
-    build = tmp_path / "dev", "build"
-    run("env", f"PKG_CONFIG_PATH={tmp_path}", *build)
-    assert '"private" not found' in run("env", "-u", "PKG_CONFIG_PATH", *build, ok=False)
+    env = "env", "-C", tmp_path  # The current folder must not be searched either.
+    run(*env, f"PKG_CONFIG_PATH={tmp_path}", "./dev", "build")
+    assert '"private" not found' in run(*env, "-u", "PKG_CONFIG_PATH", "./dev", "build", ok=False)
 
 
 def test_pack_names_the_libraries_besides_glibc_and_openssl(tmp_path):
