@@ -119,7 +119,6 @@ static void release_waits_for_the_first_second_of_an_outage(void **state)
     int64_t start_ms = now_ms();
 
     server_kill(s);
-    EVENTUALLY(5000, pawl_client_ready(client, 0) != 0);
     assert_true(release_and_free(lock) < 0);
     assert_true(now_ms() - start_ms >= 1000);
     server_relaunch(s);
