@@ -47,6 +47,7 @@ SLOW_REPLY_S = 1
 LOST_REPLY_SHARE = 0.1
 LINK_PRIORITY = 10  # in nice levels above the other processes
 SETTLE_S = 100  # enough for a failover, a recovery period and a lease
+AFTER_DEADLINES_S = 3600  # an instance gives up a nightly job after 30 minutes
 
 SINGLE_EVENTS = ["outage", "restart", "slow", "lost-reply", "sigterm", "sigkill"]
 EVENTS = [
@@ -253,9 +254,20 @@ class Trial(contextlib.ExitStack):
 
     # ---- Accounts ----
 
-    def is_recorded_by_killed(self, occurrence):
+    def show_record(self, occurrence):
         job, second = occurrence.split("@")
-        shown = pawl(self.store, "show", "--json", f"{job}:2030-01-01T02:00:{second:0>2}Z")
+        return pawl(self.store, "show", "--json", f"{job}:2030-01-01T02:00:{second:0>2}Z")
+
+    def has_lost_majority(self, occurrence):
+        """Return whether the job started before a restart, and no majority shows its record now."""
+        return (
+            self.store_name == "redlock"
+            and occurrence in self.may_repeat
+            and "the lock is not held" in self.show_record(occurrence).err
+        )
+
+    def is_recorded_by_killed(self, occurrence):
+        shown = self.show_record(occurrence)
         holders = json.loads(shown.out)["holders"] if shown.code == 0 else []
         return any(each["count"] == 0 and each["pid"] in self.killed_pids for each in holders)
 
@@ -295,11 +307,16 @@ class Trial(contextlib.ExitStack):
             undecided = []
             for occurrence in accounts.nightly + accounts.frequent:
                 if not all(self.has_decided(host, occurrence) for host in self.hosts):
-                    undecided.append(f"an instance has logged no outcome of {occurrence}")
+                    undecided.append(occurrence)
                 elif not accounts.pids("started", occurrence):
                     if self.killed_pids and self.is_recorded_by_killed(occurrence):
                         accounts.recorded_by_killed.add(occurrence)
-            problems = find_problems(accounts) + undecided
+            # An instance that has seen a record on a minority waits until its deadline, rather than
+            # repeat the job. Move the clocks past that deadline, when it must log the outcome.
+            if undecided and all(map(self.has_lost_majority, undecided)):
+                self.set_clocks(FIRST_DUE_TIME + AFTER_DEADLINES_S)
+            problems = find_problems(accounts)
+            problems += [f"an instance has logged no outcome of {each}" for each in undecided]
             if not problems or time.monotonic() > deadline:
                 return accounts, problems
             time.sleep(1)
