@@ -7,7 +7,6 @@ By default, only some of the faults are tried. To try all, on Redis, PostgreSQL 
 
 import contextlib
 import hashlib
-import json
 import os
 import socket
 import subprocess
@@ -211,28 +210,22 @@ def test_own_record_on_a_minority_of_redlock_nodes_is_written_again(application)
         assert link.is_down and count_nodes_with_record(store) == 2
 
 
-def test_own_record_with_two_tokens_does_not_block_the_run(application):
-    """A node that refused the reservation can grant its re-entry, with a new token. If another node
-    then loses the record, neither token has a majority, and too few nodes are free."""
+def test_own_record_is_kept_if_the_redlock_is_shown_as_free(application):
+    """Another instance has run the job, and one of its two nodes has lost the record. If this
+    instance deleted its own record from the remaining node, it would repeat the job."""
+    min_hold_s = 30
 
-    def split_record(_link):
+    def split_records(_link):
         await_true(lambda: second("TTL", RECORD) > LEASE_S, "the record")
-        shown = pawl(f"redis://127.0.0.1:{second.port}", "show", "--json", RECORD, code=0)
-        token = json.loads(shown.out)["token"]
-        old, new = b"%d" % token, b"%d" % (token + 1)
-        third("HSET", "copy", *(each.replace(old, new) for each in second("HGETALL", RECORD)))
-        third("EXPIRE", "copy", MIN_HOLD_S)
-        third("RENAME", "copy", RECORD)
         first("DEL", RECORD)
 
     with used_store(application, "redlock") as store:
         first, second, third = store.members
-        third("SET", RECORD, "another client")
-        with Trap(first.port, release_with(MIN_HOLD_S), split_record) as link:
-            instance = application.start("job", store.url_for([link.port, second.port, third.port]))
-            assert instance.wait() == ("JobFinished", 1)
-        assert instance.is_delayed and count_nodes_with_record(store) == 3
-        assert application.start("job", store.url).wait() == ("JobStartedElsewhere", 0)
+        third("SET", RECORD, "another instance's record")
+        with Trap(first.port, release_with(min_hold_s), split_records) as link:
+            url = store.url_for([link.port, second.port, third.port])
+            assert application.start("job", url, min_hold_s).wait() == ("JobMissed", 0)
+        assert link.request and count_nodes_with_record(store) == 1
 
 
 def test_late_deletion_does_not_end_the_record_of_a_run(application):

@@ -26,7 +26,7 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
         Nobody,
         ThisInstance,
 
-        /// <summary>This instance's record is lost, or may not last. It must be deleted and written again.</summary>
+        /// <summary>The record is this instance's, but may not last. It must be deleted and written again.</summary>
         ThisInstanceUnconfirmed,
         AnotherInstance,
     }
@@ -94,7 +94,7 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     }
 
     /// <summary>
-    /// Returns which instance has written the record. Returns <c>Nobody</c> if no record is known, or it cannot be
+    /// Returns which instance has written the record. Returns <c>Nobody</c> if there is no record, or it cannot be
     /// read.
     /// </summary>
     /// <remarks>
@@ -107,13 +107,9 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
         try
         {
             var info = location is { } known ? await known.Store.InspectAsync(known.Name, cancellationToken) : null;
-            var own = written;
-            // A Redlock is shown as free if no token has a majority. But the re-entry in WriteAsync can leave the record
-            // with two tokens, on so many servers that no instance can reserve the run until this one deletes it.
-            if (info is null && own is not null)
-                return Author.ThisInstanceUnconfirmed;
             if (info is not { Holders: [{ State: LockHolderState.MinHold } holder] })
                 return Author.Nobody;
+            var own = written;
             if (holder.Owner == own?.Owner)
                 return info.IsUnconfirmed || own.IsRevoked ? Author.ThisInstanceUnconfirmed : Author.ThisInstance;
             if (info.IsUnconfirmed)
