@@ -717,6 +717,9 @@ void pawl_lock_free(struct pawl_lock *lock);
  * The process can be paused right after the check, and lose the lock before it continues. Only a
  * resource that checks the fencing token is safe against such a pause.
  *
+ * Forward steps of this machine's wall clock count as elapsed time, because the machine may have
+ * been frozen. They fail the check only if they have used up the lease since its last renewal.
+ *
  * @retval PAWL_OK           The lock is held.
  * @retval PAWL_EXPIRING     The lock is held, but the maximum hold time is reached: stop working.
  * @retval PAWL_EUNCONFIRMED The lock may have ended early, for example because a clock jumped. pawl

@@ -400,7 +400,8 @@ void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event 
  * Any thread may call it. */
 static int64_t frozen_ns(const struct pawli_lease *lease, int64_t now_ns)
 {
-    return pawli_freeze_grown_ns(pawli_real_ns() - now_ns, LOAD_RELAXED(lease->clock_offset_ns),
+    return pawli_freeze_grown_ns(&lease->client->freeze, now_ns,
+                                 LOAD_RELAXED(lease->clock_offset_ns),
                                  LOAD_RELAXED(lease->freeze_threshold_ns));
 }
 
@@ -409,7 +410,7 @@ static int64_t frozen_ns(const struct pawli_lease *lease, int64_t now_ns)
  * deadline is too late and must be replaced. */
 static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
 {
-    const struct pawl_client *client = lease->client;
+    struct pawl_client *client = lease->client;
     int64_t previous_ns = LOAD_RELAXED(lease->clock_offset_ns);
     int64_t offset_ns = pawli_freeze_offset_at_ns(&client->freeze, sent_ns);
 
@@ -418,9 +419,19 @@ static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
     return offset_ns > previous_ns;
 }
 
+/* Returns whether a freeze has used up so much of a lease that it cannot wait for its regular
+ * renewal. @left_ns is the time until the deadline on the boot clock. After a shorter freeze, that
+ * renewal still starts with over half of the lease left. */
+static bool is_long_freeze(int64_t freeze_ns, int64_t left_ns)
+{
+    return freeze_ns > MAX(left_ns, 0) / 8;
+}
+
 static void lease_tick(struct pawli_lease *lease)
 {
-    if (frozen_ns(lease, pawli_boot_ns()) > 0 && atomic_exchange(&lease->doubt, FROZEN) == NULL)
+    int64_t now_ns = pawli_boot_ns();
+
+    if (is_long_freeze(frozen_ns(lease, now_ns), lease->fsm.valid_until_ns - now_ns))
         pawli_lease_revalidate(lease);
     else
         lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_TICK });
@@ -498,7 +509,7 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
         event.exact = record_confirmation(lease, sent_ns);
         /* The store may have run an older renewal before the event that caused the doubt, so its
          * reply does not show that the lock still exists. The state machine then renews again at
-         * once. After a freeze, frozen_ns() keeps reporting the doubt until a newer request. */
+         * once. Likewise, frozen_ns() keeps reporting a freeze until a newer request. */
         if (sent_ns > lease->doubted_ns)
             atomic_store(&lease->doubt, NULL);
     } else if (pawl_is_lost(result)) {
@@ -817,6 +828,8 @@ static bool will_renew(const struct pawli_lease *lease)
     return !LOAD_RELAXED(lease->expiring) && LOAD_RELAXED(lease->auto_renew);
 }
 
+/* Returns the time until the lease counts as lost. Of that time, @ret_frozen_ns may have passed in
+ * a freeze, and must not be trusted until the next renewal. */
 static int64_t remaining_ns(const struct pawli_lease *lease, int64_t *ret_frozen_ns)
 {
     int64_t now_ns = pawli_boot_ns();
@@ -831,31 +844,39 @@ static int64_t remaining_ns(const struct pawli_lease *lease, int64_t *ret_frozen
      * like a jump of the store's clock, and shortened valid_until_ns. Start from the deadline
      * without such jumps, so that the time is not subtracted twice. */
     after_freeze_ns = LOAD_RELAXED(lease->unstepped_until_ns) - now_ns - *ret_frozen_ns;
+    *ret_frozen_ns = 0;
     return after_freeze_ns < left_ns ? after_freeze_ns : left_ns;
 }
 
 int64_t pawli_lease_remaining_ns(const struct pawli_lease *lease)
 {
     int64_t freeze_ns;
+    int64_t left_ns = remaining_ns(lease, &freeze_ns);
 
-    return remaining_ns(lease, &freeze_ns);
+    return left_ns - freeze_ns;
 }
 
 int pawli_lease_check(struct pawli_lease *lease)
 {
     int lost = atomic_load(&lease->lost);
     const char *doubt;
-    int64_t freeze_ns;
+    int64_t left_ns, freeze_ns;
 
     if (lost != 0)
         return lost;
-    if (remaining_ns(lease, &freeze_ns) <= 0)
+    left_ns = remaining_ns(lease, &freeze_ns);
+    if (left_ns <= 0)
         return record_expiry(lease);
-    doubt = freeze_ns > 0 ? FROZEN : atomic_load(&lease->doubt);
-    if (will_renew(lease) && doubt != NULL) {
-        atomic_store(&lease->doubt, doubt);
+    doubt = will_renew(lease) ? atomic_load(&lease->doubt) : NULL;
+    /* A corrected wall clock looks like a freeze. If the lease has outlasted that time, the lock is
+     * held in either case. Otherwise only the store can tell. */
+    if (freeze_ns >= left_ns)
+        doubt = FROZEN;
+    if (doubt != NULL) {
         wake_loop(lease);
         return pawli_fail_text(PAWL_EUNCONFIRMED, doubt);
     }
+    if (is_long_freeze(freeze_ns, left_ns) && !LOAD_RELAXED(lease->failing))
+        wake_loop(lease);
     return LOAD_RELAXED(lease->expiring) ? PAWL_EXPIRING : 0;
 }

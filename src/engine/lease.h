@@ -113,7 +113,7 @@ struct pawli_lease {
     atomic_bool expiring;
     atomic_bool failing; /* the last renewal failed or has no reply yet */
     atomic_bool auto_renew;
-    /* Why the lock may have ended early, such as a clock jump, or NULL. If the lease is being
+    /* Why the lock may have ended early, such as a failover, or NULL. If the lease is being
      * renewed, pawl_lock_check() returns PAWL_EUNCONFIRMED with this text until a renewal
      * succeeds that was sent after the doubt arose. */
     _Atomic(const char *) doubt;

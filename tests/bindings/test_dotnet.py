@@ -27,6 +27,7 @@ from redis_format import n_waiters
 from stores.base import Member, free_port, require_backend
 from stores.redis import RedisServer, server_program
 from stores.sentinel import SERVICE, Sentinel
+from wall_clock import CORRECTIONS, WallClock
 
 if os.environ.get("PAWL_SANITIZE"):
     pytest.skip(".NET cannot load an instrumented library", allow_module_level=True)
@@ -65,6 +66,14 @@ def test_xunit_class(name):
 
 def test_lock_excludes_and_reenters_on_every_store(store):
     xunit(*scenario("ExcludeAndReenter"), PAWL_URL=store.url)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("direction", CORRECTIONS)
+def test_corrected_clock_aborts_no_work(redis, tmp_path, direction):
+    clock = WallClock(tmp_path)
+    with clock.stepping(CORRECTIONS[direction]):
+        xunit(*scenario("CheckThroughThreeClockSteps"), PAWL_URL=redis.url, **clock.env)
 
 
 def test_scheduled_job_on_zookeeper_stops_the_host():

@@ -40,6 +40,7 @@ from proxy import Proxy  # noqa: E402
 from stores.base import Member  # noqa: E402
 from stores.redis import Redis  # noqa: E402
 from stores.redlock import Redlock  # noqa: E402
+from wall_clock import WallClock  # noqa: E402
 
 N_PROCESSES = 4
 N_NEW_CLIENTS = 2
@@ -51,6 +52,7 @@ REPEAT_S, MAX_ROUNDS = 10, 4
 SLOW_S = 35  # longer than a lease
 LOSS_S = 12
 SLOW_MEMBER_S = 5
+CLOCK_STEP_INTERVAL_S = 5
 MAX_RECOVERY_S = 60
 CLIENT_MARK = 1
 LOADS = ("hot", "unique")
@@ -75,6 +77,7 @@ EVENTS = [
     "kill-waiter",
     "loss:5",
     "reset",
+    "clock-steps:2",
 ]
 
 OVERLAP = "overlapping work"
@@ -204,7 +207,7 @@ def sleep_until(due):
 
 
 def needs_network(event):
-    return not event.startswith(("stall", "freeze", "kill"))
+    return not event.startswith(("stall", "freeze", "kill", "clock"))
 
 
 def count_overlaps(records):
@@ -227,6 +230,7 @@ class Trial(contextlib.ExitStack):
         self.unread, self.records = "", []
         self.workers, self.links = [], {}
         self.rounds = []  # the start and end of each
+        self.clock = WallClock(folder) if event.startswith("clock") else None
 
     def last_for(self, seconds):
         """Record a round. Call this once the event is in effect."""
@@ -277,6 +281,12 @@ class Trial(contextlib.ExitStack):
         self.last_for(seconds)
         for worker in self.workers:
             worker.resume()
+
+    def clock_steps(self, seconds):
+        """Steps the clients' wall clock forward, and then back and forth."""
+        for direction in 1, 1, 1, -1, 1:
+            self.clock.step(direction * seconds)
+            self.last_for(CLOCK_STEP_INTERVAL_S)
 
     def drop(self, percent, seconds):
         """The kernel ends the event, because a second nft would be late on a busy machine."""
@@ -348,7 +358,11 @@ class Trial(contextlib.ExitStack):
             [sys.executable, TOP / "tests/faults/compare_client.py", *arguments],
             self.folder / f"{role}{number}.log",
             lambda: len(self.grants("long")) > number,
-            {"PYTHONPATH": ":".join(IMPORT_PATH), "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0"},
+            {
+                "PYTHONPATH": ":".join(IMPORT_PATH),
+                "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0",
+                **(self.clock.env if self.clock else {}),
+            },
             group=FIRST_GROUP if needs_network(self.event) else None,
         )
         client.spawn()

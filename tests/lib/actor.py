@@ -38,7 +38,7 @@ class Event:
 
 
 class Actor:
-    def __init__(self, url, *options, log=None):
+    def __init__(self, url, *options, log=None, env=None):
         self.events = []
         self.changed = threading.Condition()
         self.sent = 0
@@ -47,6 +47,7 @@ class Actor:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=log,
+            env=env and {**os.environ, **env},
             text=True,
             bufsize=1,
         )

@@ -17,9 +17,10 @@
 #include <unistd.h>
 
 static const volatile int64_t *given_ns;
-static int64_t offset_ns; /* constant during a command */
+static _Thread_local int64_t offset_ns; /* constant during a command */
 
-static bool is_server;
+/* Each thread has its own flag, because a client such as .NET also has a thread in epoll_wait(). */
+static _Thread_local bool is_server;
 
 static void load_offset(void)
 {

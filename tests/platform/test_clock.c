@@ -53,6 +53,67 @@ static void lock_is_unconfirmed_after_freeze(void **state)
     atomic_store(&wall_offset_ns, 0);
 }
 
+static void step_wall_clock(int64_t by_ms)
+{
+    atomic_fetch_add(&wall_offset_ns, by_ms * 1000000);
+}
+
+/* Steps the clock forward by a tenth of the lease, ten times, while nothing can confirm the lock.
+ * Before each step, the clock is set back by @back_ms. */
+static void expect_steps_to_add_up(struct server *s, int64_t lease_ms, int64_t back_ms)
+{
+    struct pawl_client *client = open_client(s->url, NULL);
+    int64_t start_ms = now_ms();
+    struct pawl_lock *lock = acquire_ok(client, "job", lease_ms, 0);
+    int64_t step_ms = lease_ms / 10;
+
+    server_pause(s);
+    for (int64_t most_ms = lease_ms - step_ms; most_ms >= 0; most_ms -= step_ms) {
+        int64_t left_ms;
+
+        step_wall_clock(-back_ms);
+        assert_true(pawl_lock_remaining_ms(lock) <= most_ms + step_ms);
+        step_wall_clock(step_ms);
+        left_ms = pawl_lock_remaining_ms(lock);
+        assert_true(left_ms <= most_ms);
+        assert_true(left_ms >= most_ms - (now_ms() - start_ms) - 100);
+    }
+    assert_true(pawl_lock_check(lock) < 0);
+    server_resume(s);
+    pawl_lock_free(lock);
+    pawl_client_close(client);
+    atomic_store(&wall_offset_ns, 0);
+}
+
+static void steps_count_as_elapsed_time(void **state)
+{
+    expect_steps_to_add_up(*state, 30000, 0);
+}
+
+static void steps_count_against_a_lease_of_one_second(void **state)
+{
+    expect_steps_to_add_up(*state, 1000, 0);
+}
+
+static void backward_step_neither_returns_time_nor_hides_a_freeze(void **state)
+{
+    expect_steps_to_add_up(*state, 30000, 3000);
+}
+
+static void step_that_uses_up_much_of_the_lease_starts_a_renewal(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_lock *lock = acquire_ok(client, "job", 600000, 0);
+
+    step_wall_clock(400000);
+    EXPECT_RESULT(pawl_lock_check(lock), 0);
+    EVENTUALLY(5000, pawl_lock_remaining_ms(lock) > 500000);
+    pawl_lock_free(lock);
+    pawl_client_close(client);
+    atomic_store(&wall_offset_ns, 0);
+}
+
 /* Another owner may have got the lock during the freeze, and the server has lost that grant. */
 static void lease_that_ended_in_a_freeze_is_not_reclaimed(void **state)
 {
@@ -395,6 +456,10 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVED(lock_is_unconfirmed_after_freeze),
+        SERVED(steps_count_as_elapsed_time),
+        SERVED(steps_count_against_a_lease_of_one_second),
+        SERVED(backward_step_neither_returns_time_nor_hides_a_freeze),
+        SERVED(step_that_uses_up_much_of_the_lease_starts_a_renewal),
         SERVED(lease_that_ended_in_a_freeze_is_not_reclaimed),
         SERVED(unrenewed_hold_counts_a_freeze_as_time),
         SERVED(freeze_during_grace_still_reports_expiring),

@@ -299,6 +299,19 @@ static void check_held(struct sim_world *w, const struct sim_handle *handle)
         check_deadline(w, handle);
 }
 
+/* Steps of the client's clock are no reason to fail a check while the lease would have outlasted
+ * them all, even as freezes. */
+static void check_unconfirmed(struct sim_world *w, const struct sim_handle *handle)
+{
+    const struct sim_client *client = handle->client;
+    int64_t left_ns =
+        handle->lock->parts[0]->lease->valid_until_ns - sim_boot_ns(client) - client->stepped_ns;
+
+    if (left_ns > SIM_MS && strstr(pawl_error_detail(), "this machine was frozen") != NULL)
+        sim_fail(w, "I7: client %d says unconfirmed, but its clock steps leave it %lld ms",
+                 client->number, (long long)(left_ns / SIM_MS));
+}
+
 int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
 {
     struct sim_client *before = w->current;
@@ -311,6 +324,8 @@ int sim_check_handle(struct sim_world *w, struct sim_handle *handle)
     w->checking = true;
     rc = pawl_lock_check(handle->lock);
     w->n_checks++;
+    if (rc == PAWL_EUNCONFIRMED)
+        check_unconfirmed(w, handle);
     if (rc == 0 || rc == PAWL_EXPIRING)
         (w->plan.failover ? sim_failover_check_held : check_held)(w, handle);
     if ((rc == 0 || rc == PAWL_EXPIRING) && w->plan.store == SIM_REDLOCK && w->plan.recovery_ms > 0)

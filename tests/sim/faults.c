@@ -19,6 +19,7 @@ static void pause(struct sim_world *w, struct sim_client *client, const struct s
         rebase_clock(w, client);
         client->boot.stopped = true;
         client->frozen_ns = fault->for_ns;
+        client->stepped_ns += fault->for_ns;
     }
     sim_client_pause(client, w->now_ns + fault->for_ns);
 }
@@ -90,6 +91,7 @@ static void on_client(struct sim_world *w, const struct sim_fault *fault)
         break;
     case SIM_CLIENT_STEP:
         client->real_minus_boot_ns += fault->amount;
+        client->stepped_ns += fault->amount;
         break;
     case SIM_PARTITION:
         block(w, client, fault);

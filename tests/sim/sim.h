@@ -202,7 +202,8 @@ struct sim_client {
     int on_stack;   /* nesting depth of sim_client_enter() */
     bool killed;    /* runs only to free its memory, on a private clock */
     int64_t killed_ns;
-    int64_t frozen_ns; /* duration of the current freeze */
+    int64_t frozen_ns;  /* duration of the current freeze */
+    int64_t stepped_ns; /* sum of all its freezes and clock steps so far */
     int64_t paused_until_ns;
     int64_t starved_until_ns;
     int64_t disturbed_ns; /* end of the most recent stall */

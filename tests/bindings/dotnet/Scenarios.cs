@@ -37,6 +37,22 @@ public sealed class Scenarios
     }
 
     [Fact(Explicit = true)]
+    public async Task CheckThroughThreeClockSteps()
+    {
+        static long OffsetMs() => DateTimeOffset.UtcNow.ToUnixTimeMilliseconds() - Environment.TickCount64;
+
+        using var locks = Connect(Setting("PAWL_URL"));
+        await using var handle = await locks.AcquireAsync("k");
+        for (var step = 0; step < 3; step++)
+        {
+            var offsetMs = OffsetMs();
+            while (Math.Abs(OffsetMs() - offsetMs) < 1000)
+                await Task.Delay(100);
+            handle.ThrowIfLost();
+        }
+    }
+
+    [Fact(Explicit = true)]
     public async Task ScheduleAJobOnZooKeeper()
     {
         var error = await Assert.ThrowsAnyAsync<Exception>(() => WebApp.StartAsync(
