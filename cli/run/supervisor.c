@@ -7,6 +7,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/prctl.h>
 #include <sys/socket.h>
 #include <sys/wait.h>
@@ -31,6 +32,10 @@
 #define RECORD_POLL_NS (1000 * NS_PER_MS)
 /* How long after its lock the start record of a host with slow replies can end. */
 #define RECORD_LAG_MAX_MS 10000
+/* No event reports a step of the wall clock, or the renewal that confirms the lock afterwards. So
+ * the lease is read this many times during its length, and at short intervals after a step. */
+#define READS_PER_LEASE 30
+#define READ_INTERVAL_MIN_NS (50 * NS_PER_MS)
 
 enum supervisor_state {
     SUPERVISOR_ACQUIRING,
@@ -304,21 +309,43 @@ static void stop_leftovers(struct supervisor *s)
             n);
 }
 
+/* Returns whether to keep the previous deadline although only @left_ns of the lease remain. A step
+ * of the wall clock can take most of the lease at once, and the library then renews it. The job
+ * must not be stopped before that renewal has had a sixth of the lease, or is overdue. */
+static bool awaits_renewal(const struct supervisor *s, int64_t left_ns)
+{
+    return !s->run->no_renew && !s->renewal_overdue &&
+           left_ns < shutdown_time_ns(s, s->lease_ns) + s->lease_ns / 6;
+}
+
+/* Updates valid_until_ns from the remaining lease. Returns when to read the lease again. */
+static int64_t read_lease(struct supervisor *s, int64_t now_ns)
+{
+    int64_t left_ns = pawl_lock_remaining_ms(s->lock) * NS_PER_MS;
+    int64_t until_ns = now_ns + left_ns;
+
+    s->lease_ns = MAX(s->lease_ns, left_ns);
+    /* An unconfirmed lock reports no remaining time. */
+    if (left_ns == 0 || (until_ns < s->valid_until_ns && awaits_renewal(s, left_ns)))
+        return now_ns + READ_INTERVAL_MIN_NS;
+    s->valid_until_ns = until_ns;
+    return now_ns + MAX(s->lease_ns / READS_PER_LEASE, READ_INTERVAL_MIN_NS);
+}
+
 static void check_deadlines(struct supervisor *s)
 {
     int64_t now_ns = boot_ns();
-    int64_t left = s->lock == NULL ? 0 : pawl_lock_remaining_ms(s->lock);
-    int64_t at_ns = 0;
+    int64_t at_ns, next_read_ns;
 
     if (!has_processes(s)) {
         publish_deadline(s, 0);
         set_timer(s->timer, is_recording(s) ? s->record_due_ns : 0);
         return;
     }
-    if (left > 0)
-        s->valid_until_ns = now_ns + left * NS_PER_MS;
-    if (left * NS_PER_MS > s->lease_ns)
-        s->lease_ns = left * NS_PER_MS;
+    next_read_ns = read_lease(s, now_ns);
+    /* A step of the wall clock can also shorten the lease while the job is being stopped. */
+    if (s->kill_ns > now_ns)
+        s->kill_ns = kill_time_ns(s, s->kill_ns - now_ns, now_ns);
     if (needs_lease(s))
         at_ns = check_lease(s, now_ns);
     else
@@ -333,7 +360,7 @@ static void check_deadlines(struct supervisor *s)
         at_ns = now_ns + 20 * NS_PER_MS;
     }
     publish_deadline(s, s->valid_until_ns - kill_margin_ns(s->lease_ns) / 2);
-    set_timer(s->timer, at_ns);
+    set_timer(s->timer, MIN(at_ns, next_read_ns));
 }
 
 static void handle_leftovers(struct supervisor *s)
@@ -385,6 +412,7 @@ static void start_job(struct supervisor *s)
      * kill the job before the lease expires. So give the frontend that deadline before the fork. */
     if (left_ns > 0) {
         s->valid_until_ns = now_ns + left_ns;
+        s->lease_ns = left_ns;
         publish_deadline(s, kill_by_ns);
     }
     /* With a terminal, the job joins the frontend's process group, so that job control works. If

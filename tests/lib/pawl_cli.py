@@ -60,9 +60,10 @@ class Job(subprocess.Popen):
     """pawl run with a job that holds the lock until finish(). Leaving `with` kills all of it.
 
     command: runs instead of pawl. It must print a line when it has the lock.
+    env: additions to the environment.
     """
 
-    def __init__(self, store, *args, name="k", command=None, **options):
+    def __init__(self, store, *args, name="k", command=None, env=None, **options):
         command = command or [
             PAWL,
             "run",
@@ -75,7 +76,7 @@ class Job(subprocess.Popen):
         ]
         super().__init__(
             DIES_WITH_PARENT + command,
-            env=environment(store),
+            env=environment(store, **env or {}),
             text=True,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,

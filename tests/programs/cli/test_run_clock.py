@@ -1,0 +1,71 @@
+"""pawl run while the wall clock of its host is stepped."""
+
+import subprocess
+import time
+
+import pytest
+
+import stores
+from cases import HANG_TIMEOUT_S
+from pawl_cli import LOST, Job, environment, pawl
+from proxy import Proxy
+from stores.redis import RedisServer
+from wall_clock import CORRECTIONS, WallClock
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def clock(tmp_path):
+    return WallClock(tmp_path)
+
+
+class SlowLink(Proxy):
+    delay_s = 0
+
+    def change(self, _number, to_server, data):
+        time.sleep(0 if to_server else self.delay_s)
+        return data
+
+
+@pytest.mark.parametrize("direction", CORRECTIONS)
+def test_corrected_clock_does_not_stop_the_job(redis, clock, direction):
+    env = environment(redis, **clock.env)
+    with clock.stepping(CORRECTIONS[direction]):
+        assert pawl(redis, "run", "k", "--", "sleep", "31", env=env, code=0).err == ""
+
+
+@pytest.mark.parametrize("steps_s", [[7], [3600], [3600, -3600]], ids=["most", "hour", "both-ways"])
+@pytest.mark.parametrize("kind", ["redis", "file"])
+def test_job_survives_large_steps_while_the_store_confirms_its_lock(kind, clock, steps_s):
+    with stores.create(kind) as store, Job(store, "--lease", "9s", env=clock.env) as job:
+        job.token()
+        with clock.stepping(steps_s, interval_s=0.5):
+            time.sleep(10)
+        job.finish()
+
+
+def test_slow_store_gets_time_to_confirm_a_lease_that_a_step_has_nearly_used_up(clock):
+    with (
+        RedisServer(tcp=True) as server,
+        SlowLink(server.port) as link,
+        Job(link, env=clock.env) as job,
+    ):
+        job.token()
+        link.delay_s = 2
+        clock.step(26)
+        time.sleep(7)
+        link.delay_s = 0
+        job.finish()
+
+
+def test_job_is_stopped_before_steps_add_up_to_its_lease_while_the_store_is_silent(clock):
+    with RedisServer() as server, Job(server, env=clock.env, stderr=subprocess.PIPE) as job:
+        job.token()
+        server.pause()
+        start = time.monotonic()
+        with clock.stepping([1], interval_s=1):  # The lease of 30 s is used up after 15 s.
+            assert "stopping the job" in job.stderr.readline()
+        assert time.monotonic() - start < 15
+        server.resume()
+        assert job.wait(HANG_TIMEOUT_S) == LOST
