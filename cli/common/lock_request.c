@@ -22,6 +22,12 @@
 /* The retry delay is the clock's nanoseconds modulo this number. It is a prime, so that even a
  * clock with coarse steps gives all delays. */
 #define RETRY_JITTER_MS 1999
+/* For how long a holder on a minority of the Redlock nodes may be a share of a split vote. A host
+ * withdraws its share after one round trip, which the reply timeout of 5 s limits. Without a
+ * minimum hold, a job that ends looks like a withdrawn share and would run again, so the limit is
+ * shorter. */
+#define VOTE_AGE_MAX_MS 5000
+#define VOTE_AGE_WITHOUT_MIN_HOLD_MAX_MS 1000
 /* How many bytes of the lock name go into the name of the test lock in probe_store(). This leaves
  * room for the longest client prefix and an owner id. */
 #define PROBE_PREFIX_MAX 200
@@ -234,22 +240,74 @@ static void finish_busy(struct lock_request *request, int result, const struct p
     finish_request(request, PAWL_EBUSY, NULL);
 }
 
-static void on_busy_lock_inspected(void *arg, int result, struct pawl_lock_info *info)
+static bool may_be_vote(const struct lock_request *request, const struct pawl_lock_info *info)
 {
-    struct lock_request *request = arg;
+    const struct pawl_owner_info *holder = info->holders[0];
+    bool has_min_hold = request->args->options.min_hold_ms > 0;
+
+    return info->unconfirmed && info->kind == PAWL_KIND_PAWL && holder->count > 0 &&
+           holder->held_ms < (has_min_hold ? VOTE_AGE_MAX_MS : VOTE_AGE_WITHOUT_MIN_HOLD_MAX_MS);
+}
+
+/* Inspects the lock again soon. A share of a split vote then disappears or gets a majority, while a
+ * running job grows too old for a vote. Another acquire would only split the next vote too. */
+static void watch_vote(struct lock_request *request, const struct pawl_lock_info *info)
+{
+    if (!request->watches_vote)
+        request->vote_since_ms -= info->holders[0]->held_ms;
+    request->watches_vote = true;
+    request->busy_reason = unconfirmed_text(info);
+    request->recheck_ms = boot_ns() / NS_PER_MS + RECHECK_INTERVAL_MS;
+}
+
+/* Returns true if the watched holder may have been a job that a retry would repeat. A job keeps its
+ * lock for its minimum hold time, so only a holder that has disappeared sooner was a vote. */
+static bool may_repeat_job(const struct lock_request *request, int result)
+{
+    int64_t min_hold_ms = request->args->options.min_hold_ms;
+    int64_t retry_ms = boot_ns() / NS_PER_MS + RETRY_JITTER_MS;
+
+    return request->watches_vote &&
+           (is_failure(result) ||
+            (min_hold_ms > 0 && retry_ms >= request->vote_since_ms + min_hold_ms));
+}
+
+static void handle_inspection(struct lock_request *request, int result,
+                              const struct pawl_lock_info *info)
+{
     /* PAWL_EPARTIAL does not count as an outage. It is an error inside a script, such as a denied
      * command, and a retry would fail in the same way. */
     bool is_outage = is_transient(result) && result != PAWL_EPARTIAL;
     bool lacks_competitor = result == PAWL_ENOTLOCKED || is_outage ||
                             (result == PAWL_OK && is_own_grant(request, info));
 
-    if (request->state == REQUEST_EXPLAINING) {
-        if (request->needs_competitor && lacks_competitor)
-            retry_without_competitor(request);
-        else
-            finish_busy(request, result, info);
+    if (lacks_competitor && may_repeat_job(request, result)) {
+        request->is_stuck = true;
+        finish_request(request, PAWL_EBUSY, NULL);
+    } else if (request->needs_competitor && lacks_competitor) {
+        retry_without_competitor(request);
+    } else if (result == PAWL_OK && may_be_vote(request, info) && may_retry(request)) {
+        watch_vote(request, info);
+    } else {
+        finish_busy(request, result, info);
     }
+}
+
+static void on_busy_lock_inspected(void *arg, int result, struct pawl_lock_info *info)
+{
+    struct lock_request *request = arg;
+
+    if (request->state == REQUEST_EXPLAINING)
+        handle_inspection(request, result, info);
     pawl_lock_info_free(info);
+}
+
+static int inspect_busy_lock(struct lock_request *request)
+{
+    request->state = REQUEST_EXPLAINING;
+    request->recheck_ms = 0;
+    return pawl_inspect_async(request->client, request->args->name, on_busy_lock_inspected,
+                              request);
 }
 
 /* Returns true if even an ordinary "busy" result must be verified by looking for the holder. If no
@@ -273,9 +331,9 @@ static bool explain_busy(struct lock_request *request)
     request->busy_reason = has_detail ? format_text("%s", pawl_error_detail()) : NULL;
     if (!has_detail && !doubts_competitor(request))
         return false;
-    request->state = REQUEST_EXPLAINING;
-    return pawl_inspect_async(request->client, request->args->name, on_busy_lock_inspected,
-                              request) == 0;
+    request->watches_vote = false;
+    request->vote_since_ms = boot_ns() / NS_PER_MS;
+    return inspect_busy_lock(request) == 0;
 }
 
 static void on_acquire_result(void *arg, int result, struct pawl_lock *lock)
@@ -474,6 +532,11 @@ void lock_request_tick(struct lock_request *request)
         return;
     if (request->state == REQUEST_CONFIRMING) {
         on_acquire_result(request, PAWL_OK, request->unconfirmed);
+    } else if (request->state == REQUEST_EXPLAINING) {
+        int rc = inspect_busy_lock(request);
+
+        if (rc < 0)
+            finish_request(request, rc, NULL);
     } else if (request->state == REQUEST_NOT_READY || lock_request_remaining_ms(request) != 0) {
         lock_request_start(request);
     } else {

@@ -81,6 +81,11 @@ struct lock_request {
     int64_t started_ms;
     /* When lock_request_tick() retries the current step; 0 if no retry is due. */
     int64_t recheck_ms;
+    /* In REQUEST_EXPLAINING: a minority of the Redlock nodes has shown a holder that may be a share
+     * of a split vote. */
+    bool watches_vote;
+    /* The start of the first inspection, minus the age of the watched holder. */
+    int64_t vote_since_ms;
     /* After PAWL_EBUSY, a message about what is in the way. NULL if that is just an ordinary
      * holder. */
     const char *busy_reason;

@@ -114,6 +114,12 @@ def shift_grant_time(redis, name, delta_ms):
     redis("HSET", name, holder["field"], f"{int(granted_us) + delta_ms * 1000} {rest}")
 
 
+def set_age(redis, name, age_ms):
+    [holder] = holders(redis, name)
+    granted_ms = int(holder["value"].split()[0]) // 1000
+    shift_grant_time(redis, name, int(time.time() * 1000) - age_ms - granted_ms)
+
+
 def write_lock(redis, name, token):
     owner, hold_id = "0" * 32, "1" * 32
     redis(

@@ -12,6 +12,7 @@ from clitest import BUSY, DENIED, PAWL, REFUSED, USAGE, held, pawl, queued, star
 from cases import HANG_TIMEOUT_S, await_true
 from pawl_cli import Job, try_lock
 from proxy import Proxy
+from redis_format import set_age, write_lock
 from stores.base import free_port
 from stores.redlock import Redlock
 
@@ -332,6 +333,44 @@ def test_holder_on_a_minority_of_redlock_nodes_is_no_reason_to_skip_or_to_wait(r
     redlock.members[1]("DEL", "k")
     assert pawl(url, *CRON, *JOB, code=REFUSED).out == ""
     assert "only a minority" in pawl(url, "show", "k", code=0).err
+
+
+class EndsRivalAfterOneInspection(Proxy):
+    """Once a client has inspected the lock on this node, deletes the lock there."""
+
+    def __init__(self, node, age_ms):
+        self.node, self.age_ms = node, age_ms
+        super().__init__(node.port)
+
+    def change(self, _number, to_server, data):
+        if self.node("EXISTS", "k"):
+            if to_server:  # The rival's age must not depend on the speed of this machine.
+                set_age(self.node, "k", self.age_ms)
+            elif b"\r\npawl\r\n" in data:  # the layout in the reply to an inspection
+                self.node("DEL", "k")
+        return data
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "options, age_ms, code",
+    [
+        pytest.param(["--min-hold", "5m"], 0, 0, id="vote"),
+        pytest.param(["--min-hold", "5m"], 2500, 0, id="vote-on-a-slow-link"),
+        pytest.param(["--min-hold", "5m"], 6000, REFUSED, id="job"),
+        pytest.param(["--min-hold", "1s"], 900, REFUSED, id="job-whose-minimum-hold-ends"),
+        pytest.param([], 0, 0, id="vote-without-minimum-hold"),
+        pytest.param([], 1500, REFUSED, id="job-without-minimum-hold"),
+    ],
+)
+def test_split_vote_is_retried_but_a_job_on_a_minority_is_not(redlock, options, age_ms, code):
+    first, second, _ = redlock.members
+    write_lock(first, "k", token=1)
+    with EndsRivalAfterOneInspection(first, age_ms) as link:
+        url = redlock.url_for([link.port, second.port, free_port()])
+        run = pawl(url, "run", "--on-busy", "skip", *options, *JOB, code=code)
+    assert run.out == ("ran\n" if code == 0 else "")
+    assert ("only a minority" in run.err) == (code != 0)
 
 
 def test_nested_run_does_not_start_with_its_record_on_a_minority_of_redlock_nodes(redlock):
