@@ -6,6 +6,7 @@ import pytest
 
 import stores
 from clitest import BUSY, REFUSED, SOURCE, pawl, read_file, started
+from stores.redlock import Redlock
 
 CRON = re.search("root pawl (run .*) cron:backup", read_file(f"{SOURCE}/docs/cron.md"))[1].split()
 
@@ -45,6 +46,14 @@ def test_redlock_reports_such_a_key_too():
         for node in redlock.members:
             node("SETNX", "k", "1")
         assert "no expiry" in pawl(redlock, *CRON, "k", "--", "true", code=REFUSED).err
+
+
+def test_key_on_a_minority_of_redlock_nodes_gets_no_invented_holder():
+    with Redlock(size=3) as redlock:
+        redlock.members[0]("SET", "k", "1")
+        redlock.members[2].kill()
+        shown = pawl(redlock, "show", "k", code=0)
+    assert "no expiry" in shown.out and "acquired the lock" not in shown.err
 
 
 def test_a_lock_of_etcdctl_is_named(job):
