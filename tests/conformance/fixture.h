@@ -42,11 +42,14 @@ void register_test(const char *test_name, CMUnitTestFunction function);
                      pawl_result_name(expected), pawl_error_detail());                             \
     } while (0)
 
-/* Ends a test on a store without the feature. Another test checks that the store refuses it. */
+/* Skips a test on a store without the feature. Another test checks that the store refuses it.
+ * conformance_runner.py looks for the message. */
 #define REQUIRE(capability)                                                                        \
     do {                                                                                           \
-        if (!supports(capability))                                                                 \
-            return;                                                                                \
+        if (!supports(capability)) {                                                               \
+            print_message("the store lacks " #capability "\n");                                    \
+            skip();                                                                                \
+        }                                                                                          \
     } while (0)
 
 bool supports(unsigned capability);

@@ -184,18 +184,23 @@ TEST(release_of_a_detached_hold_leaves_a_later_reentry)
     }
 }
 
+TEST(detach_with_text_works_or_is_refused)
+{
+    char text[PAWL_DETACHED_SIZE];
+    struct pawl_lock *lock = acquire(client_a, options_for(NULL));
+    bool can_detach = supports(PAWL_CAP_DETACH);
+
+    EXPECT(pawl_lock_detach(lock, text, sizeof text), can_detach ? PAWL_OK : PAWL_ENOTSUP);
+    EXPECT(can_detach ? pawl_release_detached(client_a, NULL, text) : release(lock), PAWL_OK);
+}
+
 TEST(detached_hold_outlives_its_client)
 {
     char text[PAWL_DETACHED_SIZE];
+
+    REQUIRE(PAWL_CAP_DETACH);
     struct pawl_client *client = open_client();
     struct pawl_lock *lock = acquire(client, options_for(NULL));
-
-    if (!supports(PAWL_CAP_DETACH)) {
-        EXPECT(pawl_lock_detach(lock, text, sizeof text), PAWL_ENOTSUP);
-        EXPECT(release(lock), PAWL_OK);
-        pawl_client_close(client);
-        return;
-    }
     EXPECT(pawl_lock_detach(lock, text, sizeof text), PAWL_OK);
     pawl_client_close(client);
     EXPECT(pawl_release_detached(client_b, "another name", text), PAWL_ENOTHELD);

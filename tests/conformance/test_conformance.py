@@ -90,6 +90,8 @@ def result_of(request):
 def test_store(result_of, case):
     code, output = result_of(case)
     print(output)
+    if conformance_runner.is_unsupported(code, output):
+        pytest.skip("the store lacks a capability that the case needs; see docs/backends/README.md")
     native.check_outcome([PROGRAM], case, code, output)
 
 

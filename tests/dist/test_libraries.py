@@ -102,6 +102,7 @@ def assert_pass(command, store, cases, env=None):
     with ThreadPoolExecutor(6) as pool:
         results = list(pool.map(run, [case for case in cases if case not in alone]))
     results += map(run, [case for case in alone if store.members or case not in outages])
+    results = [result for result in results if not conformance_runner.is_unsupported(*result)]
     failures = [output for code, output in results if code != 0 or "[       OK ]" not in output]
     assert results and not failures, "\n".join(failures)
 

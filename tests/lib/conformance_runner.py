@@ -30,6 +30,11 @@ def runs_alone(case):
     return is_outage(case) or case.startswith("load_")
 
 
+def is_unsupported(code, output):
+    """Whether a case was skipped because the store lacks a capability."""
+    return code == 0 and "the store lacks PAWL_CAP_" in output
+
+
 def documented_capabilities(store):
     """The PAWL_CAP_* bits that the table in the documentation gives this store."""
     page = Path(SOURCE, "docs/backends/README.md").read_text("utf-8").split("## Capabilities")[1]

@@ -298,7 +298,7 @@ static void out_of_memory_is_reported(void **state)
 
     (void)state;
     if (getenv("PAWL_SANITIZE") != NULL) /* sanitizers need address space */
-        return;
+        skip();
     getrlimit(RLIMIT_AS, &before);
     none = before;
     none.rlim_cur = 0;
