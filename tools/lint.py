@@ -13,7 +13,6 @@ import subprocess
 import sys
 import tempfile
 import time
-import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -113,8 +112,8 @@ def dotnet_format(rewrite=False):
 
 
 def run_ruff(*arguments):
-    pin = tomllib.loads(Path("ruff.toml").read_text("utf-8"))["required-version"]
-    wanted = "ruff " + pin.removeprefix("==")
+    pin = re.search(r'^required-version = "==(.*)"$', Path("ruff.toml").read_text("utf-8"), re.M)
+    wanted = f"ruff {pin[1]}"
     if subprocess.getoutput("ruff --version") != wanted:
         raise SkipTest(f"it needs {wanted}, or micromamba to install it")
     return run("ruff", *arguments, *files("*.py"))
