@@ -1,5 +1,4 @@
 # Runs the commands of docs/containers.md.
-# This workflow passes actionlint, but has not run on GitHub yet.
 name: Containers
 
 on: workflow_call

@@ -1,5 +1,4 @@
 # Builds the documentation site, and publishes it if the variable PUBLISH_DOCS is true.
-# This workflow passes actionlint, but has not run on GitHub yet.
 name: Documentation
 
 on:

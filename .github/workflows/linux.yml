@@ -1,5 +1,4 @@
 # Lint, the tests and the sanitizers. A release needs all of them.
-# This workflow passes actionlint, but has not run on GitHub yet.
 name: Linux
 
 on: workflow_call

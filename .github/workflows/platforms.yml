@@ -1,7 +1,6 @@
 # Builds the self-contained libraries on Linux, and tests them on real Linux, Windows and macOS.
 # The artifact "packages" leaves out a target whose build failed, and a system whose tests failed.
 # Without linux-x64 or win-x64, that artifact is not created.
-# This workflow passes actionlint, but has not run on GitHub yet.
 name: Platforms
 
 on: workflow_call

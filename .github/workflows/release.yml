@@ -1,6 +1,5 @@
 # Attaches the tested packages to a draft release. It also publishes to each registry that a
 # maintainer has enabled: see "Releasing" in CONTRIBUTING.md.
-# This workflow passes actionlint, but has not run on GitHub yet.
 name: Release
 
 on:

@@ -1,5 +1,4 @@
 # The checks that take too long for every change, or that can start to fail without a change.
-# This workflow passes actionlint, but has not run on GitHub yet.
 name: Weekly
 
 on:
