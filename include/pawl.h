@@ -872,9 +872,11 @@ int pawl_lock_detach(struct pawl_lock *lock, char *text, size_t size);
  * @param client Must use the same store and prefix as the client that detached the hold.
  * @param name   The expected lock name, or NULL to accept the name in text.
  * @param text   Output of pawl_lock_detach().
- * @retval PAWL_OK             The hold was released, or a recovering server does not have it.
+ * @retval PAWL_OK             The hold was released, or it has no minimum hold time and a
+ *                             recovering server does not have it.
  * @retval PAWL_STILL_HELD     The hold was released, and its owner has other holds.
- * @retval PAWL_ENOTHELD       The hold was released before, has expired, or has another name.
+ * @retval PAWL_ENOTHELD       The hold was released before, has expired, or has another name. Or it
+ *                             has a minimum hold time, and a recovering server does not have it.
  * @retval PAWL_EINDETERMINATE The store did not reply. The hold may have been released.
  * @note Thread-safe.
  */
