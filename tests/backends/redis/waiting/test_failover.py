@@ -14,10 +14,10 @@ class Failover(harness.Case):
 
     def setUp(self):
         super().setUp()
-        self.second = self.enterContext(
+        self.second = self.stack.enter_context(
             RedisServer(*self.server_args, "--replicaof", "127.0.0.1", self.redis.port, tcp=True)
         )
-        self.second_db = self.enterContext(self.second.client())
+        self.second_db = self.stack.enter_context(self.second.client())
         self.await_sync(self.second_db)
 
     def await_sync(self, db):

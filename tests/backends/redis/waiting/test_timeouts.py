@@ -214,7 +214,7 @@ class Outages(Case):
         self.redis.pause()
         time.sleep(1.5)
         self.redis.resume()
-        monitor = self.enterContext(self.redis.client(timeout=5))
+        monitor = self.stack.enter_context(self.redis.client(timeout=5))
         monitor.command("MONITOR")
         heartbeats = []
         end = time.monotonic() + (20 if harness.FULL else 4)

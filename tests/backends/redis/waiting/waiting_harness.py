@@ -1,5 +1,6 @@
 """The base class of the wait queue tests. Their time bounds allow for the measured CPU wait."""
 
+import contextlib
 import glob
 import os
 import re
@@ -50,17 +51,19 @@ class Case(unittest.TestCase):
     server_options = {}
 
     def setUp(self):
-        self.redis = self.enterContext(RedisServer(*self.server_args, **self.server_options))
-        self.db = self.enterContext(self.redis.client(timeout=60))
+        self.stack = contextlib.ExitStack()
+        self.addCleanup(self.stack.close)
+        self.redis = self.stack.enter_context(RedisServer(*self.server_args, **self.server_options))
+        self.db = self.stack.enter_context(self.redis.client(timeout=60))
         self.actors = []
         self.taken = 0
 
     def actor(self, *options, url=None):
-        self.actors.append(self.enterContext(Actor(url or self.redis.url, *options)))
+        self.actors.append(self.stack.enter_context(Actor(url or self.redis.url, *options)))
         return self.actors[-1]
 
     def relay(self):
-        return self.enterContext(Proxy(self.redis.socket))
+        return self.stack.enter_context(Proxy(self.redis.socket))
 
     def queue_key(self, key="k"):
         return redis_format.queue_keys(self.db.command, key)[0]
