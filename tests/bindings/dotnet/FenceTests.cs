@@ -30,9 +30,10 @@ public sealed class FenceTests : IDisposable
         await using var handle = await locks.AcquireAsync("k");
         var fence = new Fence(handle);
         using var transaction = db.BeginTransaction();
-        Assert.Equal(LockLossReason.Fenced, Assert.Throws<LockLostException>(() => fence.Check(transaction)).Reason);
         await fence.ClaimAsync(transaction);
         fence.Check(transaction);
+        var unclaimed = new Fence(handle, "other");
+        Assert.Equal(LockLossReason.Fenced, Assert.Throws<LockLostException>(() => unclaimed.Check(transaction)).Reason);
         transaction.Commit();
         Assert.Throws<InvalidOperationException>(() => fence.Check(transaction));
         Assert.Contains("TransactionScope", Assert.Throws<InvalidOperationException>(() => fence.Check(db)).Message);
