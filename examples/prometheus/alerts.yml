@@ -51,8 +51,8 @@ groups:
       # increase() misses an event before a process's first scrape. The part after "or" finds it.
       - alert: PawlLockLost
         expr: |
-          increase(pawl_lock_lost_total{pawl_loss_reason=~"taken|expired|unreachable|revoked"}[5m]) > 0
-            or (pawl_lock_lost_total{pawl_loss_reason=~"taken|expired|unreachable|revoked"} > 0
+          increase(pawl_lock_lost_total{pawl_loss_reason=~"taken|expired|unreachable|revoked|fenced"}[5m]) > 0
+            or (pawl_lock_lost_total{pawl_loss_reason=~"taken|expired|unreachable|revoked|fenced"} > 0
               unless last_over_time(pawl_lock_lost_total[1h] offset 5m))
         labels: { severity: critical }
         annotations:

@@ -28,7 +28,7 @@ public enum SqlDialect
 /// <para>
 /// Call <c>Claim</c> before you read the data. It records the holder's fencing token in the table pawl_fence. Then call
 /// <c>Check</c> in the transaction that writes. The check fails if a later holder has claimed the resource in the
-/// meantime.
+/// meantime. After a rejection, the lock counts as lost for the handle and for the holders that it re-enters.
 /// </para>
 /// <para>
 /// The methods do not commit. If the connection is closed, they open it and close it again. Database errors pass
@@ -38,6 +38,8 @@ public enum SqlDialect
 public sealed class Fence
 {
     private readonly ILockHandle handle;
+    private readonly LockHandle? unwrapped; // null for a mock
+    private readonly LockHandle.Grant[] grants;
     private readonly string resource, owner;
     private readonly long token;
 
@@ -53,7 +55,9 @@ public sealed class Fence
     public Fence(ILockHandle handle, string? resource = null)
     {
         ArgumentNullException.ThrowIfNull(handle);
-        var request = LockHandle.Of(handle)?.Request;
+        unwrapped = LockHandle.Of(handle);
+        grants = unwrapped?.GetGrants() ?? [];
+        var request = unwrapped?.Request;
         if (request is { Mode: not LockMode.Exclusive })
         {
             throw new ArgumentException(
@@ -155,7 +159,7 @@ public sealed class Fence
         if ((Dialect ?? DialectOf(target.Connection)) == SqlDialect.MySql)
             claimed = await RunAsync(target, Native.SQL_CHECK, blocking, cancellationToken).ConfigureAwait(false);
         if (!claimed)
-            throw CreateRejection();
+            throw Reject();
         // If a clean-up job has deleted a later holder's row from pawl_fence, even a holder that has lost its lock can
         // claim again. Check the handle too, or that holder would continue with data that it read before the loss.
         handle.ThrowIfLost();
@@ -164,7 +168,7 @@ public sealed class Fence
     private async Task CheckAsync(Target target, bool blocking, CancellationToken cancellationToken)
     {
         if (!await RunAsync(target, Native.SQL_CHECK, blocking, cancellationToken).ConfigureAwait(false))
-            throw CreateRejection();
+            throw Reject();
     }
 
     private async Task<bool> RunAsync(Target target, int statement, bool blocking, CancellationToken cancellationToken)
@@ -229,12 +233,15 @@ public sealed class Fence
             $"{name} is not a known connection to PostgreSQL, MySQL or SQLite. Set Fence.Dialect."),
     };
 
-    private LockLostException CreateRejection() =>
-        new($"Lock '{handle.Name}' was lost: the fencing token {token} does not have the latest claim on '{resource}'.")
+    private LockLostException Reject()
+    {
+        unwrapped?.Reject(grants);
+        return new($"Lock '{handle.Name}' was lost: the fencing token {token} does not have the latest claim on '{resource}'.")
         {
             LockName = handle.Name,
             Reason = LockLossReason.Fenced,
         };
+    }
 
     /// <summary>
     /// The connection on which a fencing statement runs, and its explicit transaction if there is one.

@@ -16,7 +16,8 @@ public static class LockHandleExtensions
     /// With another store or database, use <see cref="Fence"/>.
     /// </remarks>
     /// <exception cref="LockLostException">
-    /// The lock is lost or has reached its maximum hold time. Roll back.
+    /// The lock is lost or has reached its maximum hold time. Roll back. If the transaction's snapshot is merely older
+    /// than the grant, the handle stays valid for a new transaction.
     /// </exception>
     /// <exception cref="LockUsageException">
     /// There is no open transaction, or its database is not the lock's store.

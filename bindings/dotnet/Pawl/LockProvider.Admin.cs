@@ -12,7 +12,7 @@ public sealed partial class LockProvider : ILockAdmin
     public Task<LockInfo?> InspectAsync(string name, CancellationToken cancellationToken = default)
     {
         CheckAdminCall(name, cancellationToken);
-        return InspectCoreAsync(name).WaitAsync(cancellationToken);
+        return InspectCoreAsync(name, blocking: false).WaitAsync(cancellationToken);
     }
 
     /// <inheritdoc/>
@@ -57,9 +57,10 @@ public sealed partial class LockProvider : ILockAdmin
         cancellationToken.ThrowIfCancellationRequested();
     }
 
-    private async Task<LockInfo?> InspectCoreAsync(string name)
+    internal async Task<LockInfo?> InspectCoreAsync(string name, bool blocking)
     {
-        var result = await NativeCall.Start(Client.Pointer, name, StartInspect).ConfigureAwait(false);
+        var call = NativeCall.Start(Client.Pointer, name, StartInspect);
+        var result = blocking ? call.Result : await call.ConfigureAwait(false);
         if (result.Code == Native.ENOTLOCKED)
             return null;
         result.ThrowIfFailed(name);

@@ -53,6 +53,9 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
     internal NativeClient Client { get; }
     internal bool IsDisposed => Volatile.Read(ref disposed) != 0;
 
+    /// <summary>True once a database has rejected a holder. Until then, no acquire needs to search for such holders.</summary>
+    internal bool HasSeenRejection { get; set; }
+
     /// <inheritdoc/>
     public PendingLock<ILockHandle> AcquireAsync(
         LockRequest request, TimeSpan? timeout = null, CancellationToken cancellationToken = default) =>

@@ -61,6 +61,34 @@ public sealed class AssertHeldScenarios : IDisposable
         using var transaction = Begin();
         var error = Assert.Throws<LockLostException>(() => handle.AssertHeld(transaction));
         Assert.Equal("PW001", Assert.IsType<PostgresException>(error.InnerException).SqlState);
+        Assert.Equal(error.Reason, Assert.Throws<LockLostException>(handle.ThrowIfLost).Reason);
+    }
+
+    [Theory(Explicit = true), InlineData("endpoint"), InlineData("linked token"), InlineData("re-entry"), InlineData("service")]
+    public async Task ACaughtRejectionFailsEveryCheckOfTheRequest(string shape)
+    {
+        await using var app = await WebApp.StartAsync(Address);
+        await RequestScopeTests.AssertCaughtLossAsync(app, "mvc", shape, async handle =>
+        {
+            DeleteGrant(handle.FencingToken);
+            using var others = Connect(Address);
+            await using var next = await others.AcquireAsync("k");
+            using var transaction = Begin();
+            await handle.AssertHeldAsync(transaction);
+        });
+    }
+
+    [Fact(Explicit = true)]
+    public async Task AnOldSnapshotAllowsARetry()
+    {
+        Assert.True(IsFree("a")); // creates pawl's schema
+        using var old = Begin(IsolationLevel.RepeatableRead);
+        new NpgsqlCommand("SELECT 1", db).ExecuteScalar();
+        await using var handle = await locks.AcquireAsync(new("a", "b"));
+        Assert.Throws<LockLostException>(() => handle.AssertHeld(old));
+        old.Rollback();
+        using var retry = db.BeginTransaction(IsolationLevel.RepeatableRead);
+        handle.AssertHeld(retry);
     }
 
     [Fact(Explicit = true)]

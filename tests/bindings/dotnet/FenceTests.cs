@@ -24,6 +24,85 @@ public sealed class FenceTests : IDisposable
         return command.ExecuteScalar();
     }
 
+    /// <summary>Calls a method of the fence on a database in which a later holder has claimed "k".</summary>
+    internal static async Task RejectAsync(Fence fence, string method = "Check")
+    {
+        using var db = new SqliteConnection("Data Source=:memory:");
+        db.Open();
+        await Fence.CreateTableAsync(db);
+        new SqliteCommand($"INSERT INTO pawl_fence VALUES ('k', {long.MaxValue}, 'later')", db).ExecuteNonQuery();
+        using var transaction = db.BeginTransaction();
+        if (method == "Claim")
+            fence.Claim(transaction);
+        else if (method == "Check")
+            fence.Check(transaction);
+        else
+            await (method == "ClaimAsync" ? fence.ClaimAsync(transaction) : fence.CheckAsync(transaction));
+    }
+
+    private static async Task AssertFencedAsync(Func<Task> call) =>
+        Assert.Equal(LockLossReason.Fenced, (await Assert.ThrowsAsync<LockLostException>(call)).Reason);
+
+    [Theory, InlineData("Claim", 0), InlineData("ClaimAsync", 1), InlineData("Check", 2), InlineData("CheckAsync", 3)]
+    public async Task ARejectionFailsEveryHandleOfTheGrantButReleasesNothing(string method, int rejected)
+    {
+        var outer = await locks.AcquireAsync("k");
+        ILockHandle[] handles =
+        [
+            outer,
+            await locks.AcquireAsync(new("a", "k")),
+            await new Decorator(locks).AcquireAsync("a", null, default),
+            await locks.AcquireAsync(new("k") { Owner = outer.Owner, Reentrant = false }),
+        ];
+        await using var unrelated = await locks.AcquireAsync(new("other") { Owner = outer.Owner });
+        var token = outer.LostToken;
+        await AssertFencedAsync(() => RejectAsync(new(handles[rejected], "k"), method));
+        Assert.DoesNotContain(handles, handle => handle.IsHeld);
+        await Canceled(token);
+        await AssertFencedAsync(() => locks.AcquireAsync("k").AsTask());
+        await AssertFencedAsync(() => locks.AcquireAsync(new("k") { Owner = outer.Owner }).AsTask());
+        foreach (var handle in handles.Reverse())
+        {
+            await AssertFencedAsync(() => Task.Run(handle.ThrowIfLost));
+            Assert.False(await locks.CanEnter("k"));
+            await handle.DisposeAsync();
+        }
+        unrelated.ThrowIfLost();
+        Assert.True(await locks.CanEnter(new("k") { Owner = unrelated.Owner }, Long));
+    }
+
+    [Fact]
+    public Task TheFenceOfAReentryThatHasEndedFailsTheOuterWork() => AssertFencedAsync(() => locks.RunAsync("k", async _ =>
+    {
+        var fence = await new Decorator(locks).RunAsync("k", (nested, _) => Task.FromResult(new Fence(nested)));
+        await AssertFencedAsync(() => RejectAsync(fence));
+    }));
+
+    [Fact]
+    public async Task ARejectionReplacesAnEarlierReasonAndSparesTheNextGrant()
+    {
+        LockRequest brief = new("k") { Lease = Seconds(1), Renew = false, Owner = LockOwner.Create() };
+        await using var outer = await locks.AcquireAsync(brief);
+        await using var inner = await locks.AcquireAsync(brief);
+        await Canceled(inner.LostToken);
+        Assert.True(await locks.CanEnter(new("k") { Reentrant = false }, Long));
+        await using var next = await locks.AcquireAsync(new("k") { Owner = outer.Owner });
+        await AssertFencedAsync(() => RejectAsync(new(inner)));
+        await AssertFencedAsync(() => Task.Run(inner.ThrowIfLost));
+        await AssertFencedAsync(() => Task.Run(outer.ThrowIfLost));
+        next.ThrowIfLost();
+    }
+
+    [Fact]
+    public async Task ADatabaseErrorAllowsARetry()
+    {
+        await using var handle = await locks.AcquireAsync("k");
+        Run("DROP TABLE pawl_fence");
+        Assert.Throws<SqliteException>(() => new Fence(handle).Claim(db));
+        await Fence.CreateTableAsync(db);
+        new Fence(handle).Claim(db);
+    }
+
     [Fact]
     public async Task ACheckNeedsAClaimAndATransaction()
     {

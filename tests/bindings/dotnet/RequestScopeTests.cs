@@ -275,20 +275,38 @@ public sealed class RequestScopeTests
         Assert.IsType<LockLostException>(thrown);
     }
 
-    public static MatrixTheoryData<string, string> CaughtLosses => new(["mvc", "minimal"], ["endpoint", "linked token", "re-entry", "service"]);
+    public static MatrixTheoryData<string, string, string> CaughtLosses => new(
+        ["mvc", "minimal"], ["endpoint", "linked token", "re-entry", "service"], ["extend", "acquire", "ThrowIfLost", "Claim", "CheckAsync"]);
 
     [Theory, MemberData(nameof(CaughtLosses))]
-    public async Task AnEndpointThatCatchesALossFindsItsTokenCanceled(string style, string shape)
+    public async Task AnEndpointThatCatchesALossFindsItsTokenCanceled(string style, string shape, string finder)
     {
         using var redis = new RedisServer();
         await using var app = await WebApp.StartAsync(redis.Url);
+        await AssertCaughtLossAsync(app, style, shape, async handle =>
+        {
+            if (finder == "ThrowIfLost")
+                await app.Locks.ForceReleaseAsync("k");
+            redis.Send("DEL k");
+            await (finder switch
+            {
+                "extend" => handle.ExtendAsync(Seconds(60)),
+                "acquire" => app.Locks.AcquireAsync(new("k") { Lease = Seconds(60) }).AsTask(),
+                "ThrowIfLost" => Task.Run(handle.ThrowIfLost),
+                _ => FenceTests.RejectAsync(new(handle), finder),
+            });
+        });
+    }
+
+    /// <summary>Runs an endpoint that catches the loss from <c>lose</c>. Every check before a commit must then fail.</summary>
+    internal static async Task AssertCaughtLossAsync(WebApp app, string style, string shape, Func<ILockHandle, Task> lose)
+    {
         var canceled = new TaskCompletionSource<bool>();
         Task Lose(HttpContext http, ILockHandle handle)
         {
             // The newest callback runs first, so this one delays those of pawl.
             http.GetLock("k").LostToken.Register(() => canceled.Task.Wait(Long));
-            redis.Send("DEL k");
-            return handle.ExtendAsync(Seconds(60));
+            return lose(handle);
         }
         app.Work.Middleware = async (http, next) =>
         {
@@ -299,16 +317,19 @@ public sealed class RequestScopeTests
         };
         app.Work.Run = async (http, ct) =>
         {
-            await Assert.ThrowsAsync<LockLostException>(() => shape switch
+            var loss = await Assert.ThrowsAsync<LockLostException>(() => shape switch
             {
                 "service" => http.RequestServices.GetRequiredService<IScopedLocks>().RunAndHoldAsync("k", _ => Lose(http, http.GetLock("k"))),
                 "re-entry" => app.Locks.RunAsync("k", (nested, _) => Lose(http, nested)),
                 _ => Lose(http, http.GetLock()),
             });
-            canceled.SetResult(ct.IsCancellationRequested && http.RequestAborted.IsCancellationRequested);
+            bool Fails(Action check) => (Record.Exception(check) as LockLostException)?.Reason == loss.Reason;
+            canceled.SetResult(ct.IsCancellationRequested && http.RequestAborted.IsCancellationRequested
+                && Fails(http.GetLock("k").ThrowIfLost) && Fails(http.Locks.ThrowIfLost));
         };
         var (status, _) = await app.PostAsync(shape == "service" ? $"{style}/unlocked" : $"{style}/empty");
-        Assert.Equal((503, true), (status, await canceled.Task.WaitAsync(Long)));
+        canceled.TrySetResult(false);
+        Assert.Equal((503, true), (status, await canceled.Task));
     }
 
     [Theory, MemberData(nameof(Styles))]

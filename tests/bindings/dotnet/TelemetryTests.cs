@@ -36,8 +36,8 @@ public sealed class TelemetryTests
             return meters.ForceFlush() && metrics.SelectMany(Describe).Contains("pawl.lock.lost exclusive revoked = 1");
         });
         var points = metrics.SelectMany(Describe).ToList();
-        // Three modes with six reasons each start at zero.
-        Assert.Equal(17, points.RemoveAll(point => point.StartsWith("pawl.lock.lost") && point.EndsWith("= 0")));
+        // Three modes with seven reasons each start at zero.
+        Assert.Equal(20, points.RemoveAll(point => point.StartsWith("pawl.lock.lost") && point.EndsWith("= 0")));
         Assert.Equal(
         [
             "pawl.lock.held exclusive = 0",

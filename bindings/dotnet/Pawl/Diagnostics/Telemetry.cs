@@ -105,6 +105,7 @@ internal sealed class Telemetry(Meter meter)
         LockLossReason.Unreachable => "unreachable",
         LockLossReason.MaxHold => "max_hold",
         LockLossReason.Revoked => "revoked",
+        LockLossReason.Fenced => "fenced",
         _ => "provider_disposed",
     };
 

@@ -54,8 +54,33 @@ internal sealed partial class LockHandle
         }
         catch (DbException error) when (error.SqlState is NotHeld or NoTransaction or NoSchema)
         {
+            var grants = GetGrants();
+            if (error.SqlState == NotHeld && !IsLost && await HasOneEndedAsync(grants, blocking).ConfigureAwait(false))
+                Reject(grants);
             throw Translate(error);
         }
+    }
+
+    // Returns whether the store, on pawl's own connection, shows that one of the grants has ended. A failed check alone
+    // does not prove that: a transaction whose snapshot is older than the grant fails too, and its retry can succeed.
+    private async Task<bool> HasOneEndedAsync(Grant[] grants, bool blocking)
+    {
+        try
+        {
+            foreach (var grant in grants)
+            {
+                var info = await provider.InspectCoreAsync(grant.Name, blocking).ConfigureAwait(false);
+                var mayBeHeld = info is not null && (info.HolderCount > info.Holders.Count
+                    || info.Holders.Any(holder => holder.FencingToken == grant.Token && holder.State != LockHolderState.InTransaction));
+                if (!mayBeHeld)
+                    return true;
+            }
+        }
+        catch (Exception error) when (error is PawlException or ObjectDisposedException)
+        {
+            // A store that does not reply proves no loss.
+        }
+        return false;
     }
 
     private string GetAssertSql()

@@ -231,6 +231,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
                 reentered.NotifyLoss(LockLossReason.Taken);
             lock (pointer)
                 granted = true;
+            reentered ??= FindRejectedHolder();
             // Do not return a lock from a provider that is being disposed: its Dispose may have notified the holders
             // before this handle became one. Also fail a re-entry whose outer handle has lost the lock.
             if (!provider.IsDisposed && reentered is not { IsLost: true })
@@ -330,9 +331,12 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     {
         lock (pointer)
         {
-            if (reason is null || loss is not null)
+            var wasLost = loss is not null;
+            // Keep the first reason, except after a rejection: later checks must agree with the exception that it threw.
+            if (!wasLost || reason == LockLossReason.Fenced)
+                loss = reason;
+            if (reason is null || wasLost)
                 return;
-            loss = reason;
             if (lostSource is { } source)
                 LossNotifier.Enqueue(() => CancelLostToken(source));
         }
@@ -358,9 +362,12 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         }
         catch (AggregateException error)
         {
-            provider.Client.Report(() => provider.Logger.LostCallbackFailed(error, request.ToString()));
+            ReportFailedCallback(error);
         }
     }
+
+    public void ReportFailedCallback(Exception error) =>
+        provider.Client.Report(() => provider.Logger.LostCallbackFailed(error, request.ToString()));
 
     private void ThrowIfFailed(Result result)
     {
@@ -384,6 +391,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
             LockLossReason.MaxHold => FormattableString.Invariant(
                 $"it has reached its maximum hold time of {maxHoldSeconds} s. {MaxHoldAdvice}"),
             LockLossReason.Revoked => "it was force-released",
+            LockLossReason.Fenced => "the database has rejected its fencing token",
             _ => "the provider was disposed",
         };
         return new($"Lock '{request}' was lost: {explanation}.", cause) { LockName = request.ToString(), Reason = reason };
