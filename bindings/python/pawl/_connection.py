@@ -116,6 +116,8 @@ class Connection:
         self.is_green = _green.is_active()
         # Whether the last acquire got a normal reply from the store: granted or busy.
         self.store_responds = False
+        # True once a database has rejected a holder. Until then, no acquire searches for one.
+        self.has_seen_rejection = False
         self.ids = itertools.count(1)
         # All pending and held handles, by id. The reference keeps the garbage collector from
         # freeing a handle. Without it, `if lock.try_acquire(): work()` would release the lock

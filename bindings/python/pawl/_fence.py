@@ -89,7 +89,8 @@ class Fence:
 
     Call claim() before you read the data. It records the holder's fencing token in the table
     pawl_fence. Then call check() in the transaction that writes. The check fails if a later holder
-    has claimed the resource in the meantime.
+    has claimed the resource in the meantime. After a rejection, the lock counts as lost for the
+    handle and for the holders that it re-enters.
 
     The methods take a cursor of sqlite3, psycopg, PyMySQL, mysqlclient or Django. They do not
     commit.
@@ -168,4 +169,5 @@ class Fence:
             f"latest claim on {self._resource!r}"
         )
         error.names, error.reason = self._handle.names, "fenced"
+        self._handle._reject(error)
         return refuse_commits(error)

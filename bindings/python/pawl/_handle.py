@@ -14,8 +14,9 @@ from ._atomic import refuse_commits
 from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
 from ._errors import LOSS_REASONS, LockLost, StoreError, UsageError, check, describe, loss
 from ._hold import Hold
-from ._names import to_text
+from ._names import encode_name, to_text
 from ._options import LEASE, Duration
+from ._records import read_lock_info
 
 
 class Handle(Hold, BlockManager["Handle"]):
@@ -97,16 +98,44 @@ class Handle(Hold, BlockManager["Handle"]):
             cursor: A cursor of psycopg or Django, or a Connection of SQLAlchemy.
 
         Raises:
-            LockLost: The lock is lost or has reached its maximum hold time. Roll back.
+            LockLost: The lock is lost or has reached its maximum hold time. Roll back. If the
+                transaction's snapshot is merely older than the grant, the handle stays valid for a
+                new transaction.
             UsageError: There is no open transaction, or its database is not the lock's store.
         """
-        with self._asserting() as sql:
-            _transaction.run(cursor, sql)
+        try:
+            with self._asserting() as sql:
+                _transaction.run(cursor, sql)
+        except LockLost as error:
+            if error.reason == "fenced" and self._connection.blocking(self._has_ended_in_store):
+                self._reject(error)
+            raise
 
     async def assert_held_async(self, connection: object) -> None:
         """Like assert_held(), for an asynchronous connection of psycopg, asyncpg or SQLAlchemy."""
-        with self._asserting() as sql:
-            await _transaction.run_async(connection, sql)
+        try:
+            with self._asserting() as sql:
+                await _transaction.run_async(connection, sql)
+        except LockLost as error:
+            if error.reason == "fenced" and await asyncio.to_thread(self._has_ended_in_store):
+                self._reject(error)
+            raise
+
+    def _has_ended_in_store(self) -> bool:
+        """Return whether the store, on pawl's own connection, shows that a name is no longer held.
+
+        A failed assert_held() alone does not prove that. A transaction whose snapshot is older than
+        the grant fails too, and its retry can succeed.
+        """
+        for name in self.names:
+            pointer = native.InfoPointer()
+            if result := self._connection.call(native.inspect, encode_name(name), pointer):
+                return result == native.ENOTLOCKED  # a store that does not reply proves no loss
+            info = read_lock_info(ctypes.cast(pointer, ctypes.POINTER(native.LockInfo)).contents)
+            tokens = [holder.token for holder in info.holders if holder.state != "in-transaction"]
+            if self.token_for(name) not in tokens and info.holder_count == len(info.holders):
+                return True
+        return False
 
     @contextlib.contextmanager
     def _asserting(self) -> Iterator[str]:

@@ -27,7 +27,7 @@ from ._errors import (
     loss,
 )
 from ._names import Name, encode_name, to_text
-from ._owner import Owner
+from ._owner import Owner, scope_owner
 from ._records import Event, EventKind
 
 _Argument = TypeVar("_Argument")
@@ -74,8 +74,8 @@ class Hold:
         self._released: bool = False  # the caller no longer wants the lock
         # True once the release, or the cancellation of the acquire, has been passed to libpawl.
         self._release_sent = False
-        # Several threads can detect a loss. They append to this list, which is atomic, and the
-        # first entry is the one that is reported.
+        # Several threads can detect a loss. They add to this list, which is atomic, and the first
+        # entry is the one that is reported.
         self._losses: list[LockLost] = []
         has_observer = settings.connector.observer is not None
         self._is_observed = has_observer or logger.isEnabledFor(logging.DEBUG)
@@ -265,6 +265,11 @@ class Hold:
                 self._failure = None
         for outer in self._reentered:
             outer._check_reentry(self)
+        # With an explicit owner, an acquire can also re-enter a hold that does not enclose it.
+        if self._connection.has_seen_rejection and (self._settings.owner or scope_owner()):
+            for other in self._holds_of_same_grant():
+                if other._is_rejected:
+                    other._raise_if_lost()
         self._granted_at = time.monotonic()
         if self._is_observed:
             self._report("acquired", self._granted_at - self._started_at)
@@ -351,15 +356,18 @@ class Hold:
         return loss(result, self.names, native.lock_max_hold_ms(self._pointer))
 
     def _on_loss(self, result: int) -> None:
+        if not self._released:
+            self._notify_loss(self._loss(result))
+
+    def _notify_loss(self, error: LockLost) -> None:
         """Record that the lock is lost, and notify the holder the first time.
 
         This must not block, because it runs on the dispatch thread, which all locks share.
         """
-        if self._released:
-            return
-        error = self._loss(result)
-        self._losses.append(error)
-        if self._losses[0] is not error:
+        is_first = not self._losses and self._is_first("_loss_notified")
+        # A rejection replaces an earlier reason, so that later checks agree with its exception.
+        self._losses.insert(0 if error.reason == "fenced" else len(self._losses), error)
+        if not is_first:
             return
         if watcher := self._watcher:
             watcher()
@@ -371,6 +379,40 @@ class Hold:
             except RuntimeError:  # out of threads, or the interpreter is exiting
                 _call_logged("on_lost", on_lost, error)
         self._report_loss()
+
+    def _reject(self, error: LockLost) -> None:
+        """Record a loss that a database has found, in all holds that share a grant with this one.
+
+        Otherwise code that catches the rejection would pass check() until the next renewal, and
+        commit. libpawl goes on renewing whatever the store still has until the holds are released.
+        """
+        self._connection.has_seen_rejection = True
+        holds = [self, *self._reentered, *self._holds_of_same_grant()]
+        while holds:
+            hold = holds.pop()
+            if not hold._released and not hold._is_rejected:
+                own = copy.copy(error)
+                own.names = hold.names
+                hold._notify_loss(own)
+                # A multi-key lock can re-enter the holders of its other names.
+                if hold.names != self.names:
+                    holds += hold._holds_of_same_grant()
+
+    @property
+    def _is_rejected(self) -> bool:
+        return bool(self._losses) and self._losses[0].reason == "fenced"
+
+    def _holds_of_same_grant(self) -> list[Hold]:
+        """Return the client's holds that have one of these names with the same token and owner."""
+        return [
+            other
+            for other in self._connection.handles.copy().values()
+            if isinstance(other, Hold) and other._pointer
+            for name in self.names
+            if name in other.names
+            and other.token_for(name) == self.token_for(name)
+            and other.owner == self.owner
+        ]
 
     def _watch(self, watcher: Callable[[], None]) -> None:
         """Call `watcher` at least once if the lock is lost."""

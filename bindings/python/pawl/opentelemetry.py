@@ -48,7 +48,7 @@ class Observer:
             "Acquires that timed out, or got an error from the store",
         )
         # Start the counters at zero. Prometheus sees no increase in a series that begins with 1.
-        for reason in LOSS_REASONS.values():
+        for reason in (*LOSS_REASONS.values(), "fenced"):
             self._lost.add(0, {"pawl.loss.reason": reason})
         for error_type in ("timeout", "store"):
             self._failures.add(0, {"error.type": error_type})

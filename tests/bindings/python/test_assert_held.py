@@ -59,7 +59,20 @@ def test_losing_any_name_raises(server, client, db, name):
         delete_grant(server, handle.token_for(name))
         with pytest.raises(pawl.LockLost, match="does not see its grant") as error:
             handle.assert_held(db.cursor())
+        with pytest.raises(pawl.LockLost, match="does not see its grant"):
+            handle.check()
     assert (error.value.reason, error.value.__cause__.pgcode) == ("fenced", "PW001")
+
+
+def test_old_snapshot_allows_a_retry(client, db):
+    assert is_free(client, "a")  # creates pawl's schema
+    db.isolation_level = "REPEATABLE READ"
+    db.cursor().execute("SELECT 1")
+    with client.lock("a", b"b\xff") as handle:
+        with pytest.raises(pawl.LockLost), db:
+            handle.assert_held(db.cursor())
+        with db:
+            handle.assert_held(db.cursor())
 
 
 @pytest.mark.parametrize(
@@ -147,6 +160,8 @@ def test_asynchronous_drivers(server, client, begin):
             async with client.lock("a") as handle, begin(server.url) as connection:
                 delete_grant(server, handle.token)
                 await handle.assert_held_async(connection)
+        with pytest.raises(pawl.LockLost, match="does not see its grant"):
+            handle.check()
 
     asyncio.run(main())
 

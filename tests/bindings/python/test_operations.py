@@ -285,6 +285,72 @@ def test_deleting_its_row_does_not_revive_a_stale_holder(client):
             step(cursor)
 
 
+def reject(handle, method="check"):
+    """Call a method of a fence on a database in which a later holder has claimed the resource."""
+    with contextlib.closing(sqlite3.connect(":memory:")) as database:
+        pawl.Fence.create_table(database.cursor())
+        database.execute("INSERT INTO pawl_fence VALUES ('stock', ?, 'later')", [2**53])
+        getattr(pawl.Fence(handle, "stock"), method)(database.cursor())
+
+
+def reason_of(function, *arguments):
+    with pytest.raises(pawl.LockLost) as error:
+        function(*arguments)
+    return error.value.reason
+
+
+@pytest.mark.parametrize("method, rejected", [("claim", 0), ("check", 1), ("check", 2)])
+def test_rejection_fails_every_handle_of_the_grant_but_releases_nothing(client, method, rejected):
+    notified = []
+    with pawl.owner(), client.lock("unrelated"):
+        handles = [
+            client.lock(*names, on_lost=notified.append).acquire() for names in ("a", "ab", "b")
+        ]
+        assert reason_of(reject, handles[rejected], method) == "fenced"
+        assert reason_of(client.lock("a").acquire) == "fenced"
+        for handle in reversed(handles):
+            assert not is_free(client, "a")
+            assert (reason_of(handle.check), reason_of(handle.release)) == ("fenced", "fenced")
+        await_true(lambda: is_free(client, "a"), "the release")
+        client.lock("a").acquire().release()
+    await_true(lambda: len(notified) == 3, "on_lost")
+
+
+def test_rejection_replaces_an_earlier_reason_and_spares_the_next_grant(client, redis):
+    with pytest.raises(pawl.LockLost, match="latest claim"), client.lock("k") as outer:
+        inner = client.lock("k").acquire()
+        redis("DEL", "k")
+        assert (reason_of(inner.extend, 60), reason_of(inner.release)) == ("taken", "taken")
+        with ThreadPoolExecutor() as pool:
+            successor = pool.submit(client.lock("k", owner=outer.owner).acquire).result()
+        assert reason_of(reject, inner) == "fenced"
+    successor.release()
+
+
+@pytest.mark.parametrize("finder", ["extend", "acquire", "fence"])
+def test_loss_that_a_reentry_finds_fails_the_enclosing_holders(client, redis, finder):
+    lock = client.lock("k")
+    with contextlib.suppress(pawl.LockLost), lock as outer, lock as middle, lock as inner:
+        redis("DEL", "k")
+        find = {
+            "extend": lambda: inner.extend(60),
+            "acquire": client.lock("k", lease=60).acquire,
+            "fence": lambda: reject(inner),
+        }[finder]
+        reasons = {reason_of(call) for call in (find, inner.check, middle.check, outer.check)}
+    assert len(reasons) == 1
+
+
+def test_caught_rejection_cancels_an_async_block(client):
+    async def main():
+        async with client.lock("k") as handle:
+            reason_of(reject, handle)
+            await asyncio.sleep(10)
+            pytest.fail("not canceled")
+
+    assert reason_of(asyncio.run, main()) == "fenced"
+
+
 def test_fence_refuses_handles_and_cursors_that_it_cannot_use(client):
     class Wrapper:
         cursor = sqlite3.connect(":memory:").cursor()

@@ -69,14 +69,16 @@ def sell(request, handle):
         handle.check()
     if event == "re-entry":
         lock.acquire()
-    # In these two cases, only the database knows of the loss.
-    if event in ("fence", "assert_held"):
+    # In these cases, only the database knows of the loss.
+    if event in ("fence", "fence check", "assert_held"):
         others.force_release("stock", now=True)
         with transaction.atomic(), connection.cursor() as cursor:
             if event == "assert_held":
                 handle.assert_held(cursor)
             with others.lock("stock") as successor:
                 pawl.Fence(successor).claim(cursor)
+            if event == "fence check":
+                pawl.Fence(handle).check(cursor)
             pawl.Fence(handle).claim(cursor)
     return HttpResponse()
 
@@ -226,10 +228,22 @@ for locked, get in itertools.product(
 ):
     check(f"{locked.__name__}, pawl's middleware", locked(sell), "middleware", ["lost"], get)
 
-RAISED = ["check", "re-entry", "fence", "assert_held"]
+
+def sells_again(request, handle):
+    """Catches a loss outside its transaction, and then checks the lock in a new transaction."""
+    response = catching(transaction.atomic(sell))(request, handle)
+    if response.status_code != 200:
+        with transaction.atomic():
+            run("INSERT INTO sales DEFAULT VALUES")
+            handle.check()
+    return response
+
+
+RAISED = ["check", "re-entry", "fence", "fence check", "assert_held"]
 for locked in (decorator, block):
     check(locked.__name__, catching(locked(sell)), "ATOMIC_REQUESTS", RAISED)
     check(locked.__name__, locked(transaction.atomic(catching(sell))), "block", RAISED)
+    check(f"{locked.__name__}, new transaction", locked(sells_again), "block", RAISED)
 
 
 async def catches_loss_from_extend(request):

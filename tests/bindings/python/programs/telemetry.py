@@ -40,7 +40,7 @@ def points():
     }
 
 
-other_reasons = "taken", "expired", "unreachable", "max_hold", "released", "closed"
+other_reasons = "taken", "expired", "unreachable", "max_hold", "released", "closed", "fenced"
 assert points() == {
     ("pawl.lock.wait.duration", "acquired"): 1,
     ("pawl.lock.wait.duration", "busy"): 1,
