@@ -8,7 +8,7 @@ import inspect
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 
-from asgiref.sync import iscoroutinefunction, sync_to_async  # type: ignore
+from asgiref.sync import async_to_sync, iscoroutinefunction, sync_to_async  # type: ignore
 from django.db.transaction import get_connection  # type: ignore
 from django.http import HttpResponse  # type: ignore
 from django.utils.deprecation import MiddlewareMixin  # type: ignore
@@ -66,6 +66,10 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
         super().__init__(get_response)
         # If the middleware below is async, process_view() would cost every request a thread switch.
         if not iscoroutinefunction(get_response):
+            own: Any = getattr(self, "process_view", lambda *_: None)  # that of a subclass
+            if iscoroutinefunction(own):
+                own = async_to_sync(own)  # type: ignore
+            self._own_process_view = own
             self.process_view = self._find_transactions
 
     def __call__(self, request: Any) -> Any:
@@ -99,11 +103,12 @@ class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
         await scope.close_async()
         return response
 
-    def _find_transactions(self, *_: object) -> None:
+    def _find_transactions(self, *arguments: object) -> Any:
         # Django calls this on the thread of the synchronous middleware, even for an async view. Only
         # that thread can find the transactions that such middleware has opened.
         if scope := _request.current.get():
             scope.around_view = open_transactions()
+        return self._own_process_view(*arguments)
 
     def process_exception(self, request: object, exception: Exception) -> HttpResponse | None:
         if not isinstance(exception, HANDLED):

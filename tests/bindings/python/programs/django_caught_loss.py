@@ -19,7 +19,7 @@ from django.test import AsyncClient, Client, override_settings
 from django.urls import path
 
 import pawl
-from pawl.django import acquire_for_transaction
+from pawl.django import ErrorMiddleware, acquire_for_transaction
 
 url = urlparse(sys.argv[1])
 settings.configure(
@@ -273,5 +273,24 @@ with override_settings(MIDDLEWARE=settings.MIDDLEWARE[::-1]):
         check(
             "async middleware", async_block(sell), "middleware", ["lost"], async_to_sync(get_async)
         )
+
+
+class Guard(ErrorMiddleware):
+    def process_view(self, request, view, args, kwargs):
+        return HttpResponse(status=403) if request.GET["event"] == "forbidden" else None
+
+
+class AsyncGuard(Guard):
+    async def process_view(self, *arguments):
+        return super().process_view(*arguments)
+
+
+# A subclass keeps its own process_view(), and pawl still finds the middleware's transaction.
+for guard in ("Guard", "AsyncGuard"):
+    with override_settings(MIDDLEWARE=[f"{__name__}.{guard}", *settings.MIDDLEWARE[1:]]):
+        for get in (Client().get, async_to_sync(get_async)):
+            check(guard, catches_loss_from_extend, "middleware", ["extend"], get)
+            if get("/?commit=middleware&event=forbidden").status_code != 403:
+                failures.append(f"{guard}: process_view() did not run")
 
 assert not failures, "\n".join(failures)
