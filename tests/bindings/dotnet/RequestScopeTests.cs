@@ -332,6 +332,31 @@ public sealed class RequestScopeTests
         Assert.Equal((503, true), (status, await canceled.Task));
     }
 
+    [Theory, InlineData(false), InlineData(true)]
+    public async Task AFailedCallbackOfTheRequestsTokenIsLogged(bool isReplaced)
+    {
+        await using var app = await WebApp.StartAsync();
+        var thrown = new TaskCompletionSource();
+        app.Work.Middleware = (http, next) =>
+        {
+            if (isReplaced)
+                http.RequestAborted = new CancellationTokenSource().Token;
+            return next();
+        };
+        app.Work.Run = async (http, ct) =>
+        {
+            ct.Register(() => throw new FormatException());
+            http.GetLock().LostToken.Register(() => thrown.Task.Wait(Long)); // delays pawl's own callbacks
+            await app.Locks.ForceReleaseAsync("k");
+            Record.Exception(http.GetLock().ThrowIfLost);
+            thrown.SetResult();
+        };
+        Assert.Equal(503, (await app.PostAsync("/mvc/empty")).Status);
+        await Eventually(() => app.Log.Named("LostCallbackFailed").Any());
+        var entry = Assert.Single(app.Log.Named("LostCallbackFailed"));
+        Assert.Equal(("k", true), (entry.LockName, entry.Error!.GetBaseException() is FormatException));
+    }
+
     [Theory, MemberData(nameof(Styles))]
     public async Task ADisconnectDoesNotReleaseTheLockUnderACommit(string style)
     {

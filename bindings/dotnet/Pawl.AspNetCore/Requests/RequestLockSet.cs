@@ -353,9 +353,12 @@ internal sealed class RequestLockSet : LockSet
     /// </summary>
     private void CancelRequestAborted()
     {
-        _ = cancellation.Source.CancelAsync();
-        foreach (var watch in watches)
-            _ = watch.LinkedSource?.CancelAsync();
+        var lost = LockHandle.Of(Array.Find(watches, watch => watch.IsLost)?.Handle);
+        foreach (var source in watches.Select(watch => watch.LinkedSource).Prepend(cancellation.Source))
+        {
+            source?.CancelAsync().ContinueWith(callbacks => lost?.ReportFailedCallback(callbacks.Exception!),
+                CancellationToken.None, TaskContinuationOptions.OnlyOnFaulted, TaskScheduler.Default);
+        }
     }
 
     private void CancelAtLoss()
