@@ -58,8 +58,12 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
     /// </summary>
     private static bool IsAction(IMethodSymbol method, Compilation compilation) =>
         method is { MethodKind: MethodKind.Ordinary, DeclaredAccessibility: Accessibility.Public, IsStatic: false, IsGenericMethod: false }
-        && !method.SelfAndOverridden().Any(each => HasMvcAttribute(each, "NonAction", compilation))
+        && !method.SelfAndOverridden().Any(each => HasMvcAttribute(each, "NonAction", compilation) || IsCapSubscriber(each))
         && (IsController(method.ContainingType, compilation) || IsAbpAction(method, compilation));
+
+    /// <summary>Returns whether CAP calls the method for a message. That call skips MVC, even in a controller.</summary>
+    private static bool IsCapSubscriber(IMethodSymbol method) => method.GetAttributes().Any(attribute =>
+        attribute.AttributeClass?.SelfAndBaseTypes().Any(type => type.Name == "CapSubscribeAttribute") == true);
 
     /// <summary>
     /// Returns whether MVC treats the type as a controller. It follows the rules of MVC's ControllerFeatureProvider.

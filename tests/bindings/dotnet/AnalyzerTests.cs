@@ -117,6 +117,16 @@ public sealed class AnalyzerTests
     [InlineData("""class Orders : ControllerBase { [Lock("k")] private void Submit() { } }""")]
     [InlineData("""class Orders : ControllerBase { [Lock("k")] public static void Submit() { } }""")]
     [InlineData("""class Orders : ControllerBase { [NonAction, Lock("k")] public void Submit() { } }""")]
+    [InlineData("""
+        class CapSubscribeAttribute : Attribute { }
+        class Orders : ControllerBase { [CapSubscribe, Lock("k")] public void Submit() { } }
+        """)]
+    [InlineData("""
+        class CapSubscribeAttribute : Attribute { }
+        class PaidAttribute : CapSubscribeAttribute { }
+        class Subscriber : ControllerBase { [Paid] public virtual void Submit() { } }
+        class Orders : Subscriber { [Lock("k")] public override void Submit() { } }
+        """)]
     [InlineData("""class Orders : ControllerBase { public void Submit() { [Lock("k")] void Local() { } } }""")]
     [InlineData("""[NonController] class OrderController { [Lock("k")] public void Submit() { } }""")]
     [InlineData("""class Routes { Action handler = [Lock("k")] () => { }; }""")]
