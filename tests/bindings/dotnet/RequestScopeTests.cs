@@ -69,6 +69,21 @@ public sealed class RequestScopeTests
     }
 
     [Fact]
+    public async Task ALossThatOnStartingThrowsSkipsTheOtherCallbacks()
+    {
+        await using var app = await WebApp.StartAsync();
+        var commits = 0;
+        app.Work.Middleware = (http, next) =>
+        {
+            http.Response.OnStarting(() => Task.FromResult(commits++));
+            http.Response.OnStarting(() => FenceTests.RejectAsync(new(http.GetLock())));
+            return next();
+        };
+        Assert.Equal((503, LockProblemTypes.Lost), await app.PostAsync("/mvc/empty"));
+        Assert.Equal(0, commits);
+    }
+
+    [Fact]
     public async Task TheLockOfAnEndpointOutlastsAGroupsLockWithTheActionScope()
     {
         await using var app = await WebApp.StartAsync(configure: host => host

@@ -64,6 +64,8 @@ internal sealed class PawlStartupFilter : IStartupFilter
         var locks = new RequestLockSet(http);
         var body = http.Features.GetRequiredFeature<IHttpResponseBodyFeature>();
         http.Features.Set<IHttpResponseBodyFeature>(new GuardedResponseBody(locks, body));
+        var starting = new StartingCallbacks(http.Features.GetRequiredFeature<IHttpResponseFeature>());
+        http.Features.Set<IHttpResponseFeature>(starting);
         Exception? failure;
         try
         {
@@ -73,12 +75,7 @@ internal sealed class PawlStartupFilter : IStartupFilter
             // although the work may not have been committed.
             failure = locks.TakeLoss(cause: null) ?? locks.LateFailure;
             if (failure is null && locks.AreHeld && !http.Response.HasStarted)
-            {
-                // Restore the server's response body. If middleware has left its buffer in place, StartAsync would not
-                // reach the server.
-                http.Features.Set(body);
-                await StartEmptyReplyAsync(http);
-            }
+                await starting.RunAsync();
         }
         catch (Exception error) when (error is PawlException || locks.AreHeld)
         {
@@ -126,24 +123,5 @@ internal sealed class PawlStartupFilter : IStartupFilter
             await Task.Delay(ResetDelay);
             http.Abort();
         }
-    }
-
-    /// <summary>
-    /// Starts the response while the locks are still held, to run the callbacks of <c>Response.OnStarting</c>, in which
-    /// some applications commit.
-    /// </summary>
-    /// <remarks>
-    /// For a response without a body, the server would run those callbacks only after the locks were released. Starting
-    /// the response sends nothing to the client yet.
-    /// </remarks>
-    private static Task StartEmptyReplyAsync(HttpContext http)
-    {
-        var response = http.Response;
-        var canHaveBody = response.StatusCode is >= 200 and not (204 or 304) && !HttpMethods.IsHead(http.Request.Method);
-        // Set Content-Length: 0 on an empty response, as the server would have done. Skip that after a disconnect: the
-        // server drops the bytes that a serializer wrote, but still counts them, so the length would not match.
-        if (canHaveBody && !http.RequestAborted.IsCancellationRequested && response.BodyWriter is { CanGetUnflushedBytes: true, UnflushedBytes: 0 })
-            response.ContentLength ??= 0;
-        return response.StartAsync();
     }
 }

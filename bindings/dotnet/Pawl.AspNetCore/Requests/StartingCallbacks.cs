@@ -1,0 +1,52 @@
+using Microsoft.AspNetCore.Http;
+using Microsoft.AspNetCore.Http.Features;
+
+namespace Pawl.AspNetCore;
+
+/// <summary>
+/// Records the callbacks of <c>Response.OnStarting</c>, in which some applications commit, so that pawl can run them
+/// under the request's locks. For a response without a body, the server would run them only after the release.
+/// </summary>
+/// <remarks>
+/// <c>Response.StartAsync</c> would run them too, but it changes the reply, because the server must then expect a body.
+/// On HTTP/2, the headers would no longer end the stream, and most gRPC clients would lose the call's status.
+/// </remarks>
+internal sealed class StartingCallbacks(IHttpResponseFeature server) : IHttpResponseFeature
+{
+    private Stack<(Func<object, Task> Callback, object State)>? pending;
+
+    public int StatusCode { get => server.StatusCode; set => server.StatusCode = value; }
+
+    public string? ReasonPhrase { get => server.ReasonPhrase; set => server.ReasonPhrase = value; }
+
+    public IHeaderDictionary Headers { get => server.Headers; set => server.Headers = value; }
+
+    [Obsolete("Use IHttpResponseBodyFeature.Stream.")]
+    public Stream Body { get => server.Body; set => server.Body = value; }
+
+    public bool HasStarted => server.HasStarted;
+
+    public void OnCompleted(Func<object, Task> callback, object state) => server.OnCompleted(callback, state);
+
+    public void OnStarting(Func<object, Task> callback, object state)
+    {
+        // Register with the server each time, so that it still throws if the response has started.
+        server.OnStarting(static self => ((StartingCallbacks)self).RunAsync(), this);
+        (pending ??= new()).Push((callback, state));
+    }
+
+    /// <summary>Runs the callbacks that have not run yet, newest first, as the server would.</summary>
+    public async Task RunAsync()
+    {
+        try
+        {
+            while (pending is not null && pending.TryPop(out var next))
+                await next.Callback(next.State);
+        }
+        finally
+        {
+            // If a callback has thrown, skip the others. With the error reply, they would commit after the release.
+            pending?.Clear();
+        }
+    }
+}
