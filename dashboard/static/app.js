@@ -21,7 +21,8 @@ function el(selector, ...children) {
  * that focus and selected text survive a refresh.
  */
 function patch(parent, ...children) {
-  children.forEach((child, i) => {
+  children.forEach((content, i) => {
+    const child = content instanceof Node ? content : new Text(content);
     const old = parent.childNodes[i];
     if (!old) parent.append(child);
     else if (old.cloneNode().isEqualNode(child.cloneNode())) patch(old, ...child.childNodes);
@@ -123,7 +124,9 @@ function showDetail(name, lock) {
     ...omitted(lock.n_waiters - waiters.length));
 }
 
-function showDoctor({ worst = "skipped", findings = [], message }) {
+function showDoctor({ findings = [], message }) {
+  // The API's `worst` ranks "skipped" above "ok", but a healthy store can have skipped checks.
+  const worst = SEVERITIES.find(level => findings.some(f => f.severity === level)) ?? "skipped";
   const manyServers = new Set(findings.map(f => f.server).filter(Boolean)).size > 1;
   const items = SEVERITIES.flatMap(severity => findings.filter(f => f.severity === severity))
     .map(f => el("div.finding", badge(f.severity), el("div", t(f.format, ...f.args),

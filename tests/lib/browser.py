@@ -9,7 +9,11 @@ from stores.base import find_program
 
 @contextlib.contextmanager
 def chromium(language="en", size=(1200, 800)):
-    """Yield a Selenium driver with a viewport of `size` pixels. Skips if it is not installed."""
+    """Yield a Selenium driver with a viewport of `size` pixels. Skips if it is not installed.
+
+    An uncaught script error on any page fails the test. get_log() empties the browser's log, so a
+    test that calls it must reject those errors itself.
+    """
     webdriver = pytest.importorskip("selenium.webdriver")
     options = webdriver.ChromeOptions()
     options.binary_location = find_program("chromium", "chromium-browser")
@@ -31,4 +35,12 @@ def chromium(language="en", size=(1200, 800)):
             "Emulation.setDeviceMetricsOverride",
             {"width": size[0], "height": size[1], "deviceScaleFactor": 1, "mobile": False},
         )
-        yield driver
+        try:
+            yield driver
+        finally:
+            errors = [
+                line["message"]
+                for line in driver.get_log("browser")
+                if (line["source"], line["level"]) == ("javascript", "SEVERE")
+            ]
+            assert not errors, f"uncaught script errors: {errors}"

@@ -450,6 +450,45 @@ def test_page(redis, tmp_path, server):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("server", [Dashboard, EmbeddedDashboard])
+def test_health_panel_follows_the_store(redis, tmp_path, server):
+    # A busy machine must not cause a warning about the slow log.
+    for setting in ("appendonly yes", "appendfsync always", "slowlog-log-slower-than -1"):
+        redis("CONFIG", "SET", *setting.split())
+    (tmp_path / "token").write_text(TOKEN)
+    options = ["--token-file", tmp_path / "token", "--check-interval=1s"]
+    options = options if server is Dashboard else []
+    with server(tmp_path, redis.url, *options) as board, chromium() as driver:
+
+        def text(selector):
+            script = "return document.querySelector(arguments[0])?.textContent ?? ''"
+            return driver.execute_script(script, selector)
+
+        def set_aof(value):
+            redis("CONFIG", "SET", "appendonly", value)
+            if server is EmbeddedDashboard:  # it would keep its report for a minute
+                board.terminate()
+                board.start()
+
+        def await_health():
+            until(lambda: text("#doctor header .badge") in ("ok", "info"))
+            assert not text("#health") and "AOF is disabled" not in text("#doctor")
+            assert text("#doctor .finding .skipped") == "skipped"
+
+        driver.get(f"http://127.0.0.1:{board.port}{board.base}")
+        if options:
+            field = driver.find_element("css selector", "#token")
+            until(lambda: "token is missing" in text("#doctor") and field.is_displayed())
+            field.send_keys(TOKEN + "\n")
+        await_health()
+        set_aof("no")
+        until(lambda: "AOF is disabled" in text("#doctor"))
+        assert text("#health") == f"Store health: {text('#doctor header .badge')}"
+        set_aof("yes")
+        await_health()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", [Dashboard, EmbeddedDashboard])
 def test_page_and_log_name_a_missing_permission(redis, tmp_path, server):
     redis(*shlex.split(pawl(None, "acl", code=0).out))
     url = redis.url.replace("://", "://pawl:PASSWORD@")
