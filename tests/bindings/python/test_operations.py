@@ -341,14 +341,19 @@ def test_loss_that_a_reentry_finds_fails_the_enclosing_holders(client, redis, fi
     assert len(reasons) == 1
 
 
-def test_caught_rejection_cancels_an_async_block(client):
+def test_rejection_lets_an_async_block_roll_back_until_the_store_reports_the_loss(client):
+    steps = []
+
     async def main():
         async with client.lock("k") as handle:
             reason_of(reject, handle)
+            await asyncio.sleep(0.01)
+            steps.append("rolled back")
+            client.force_release("k")
             await asyncio.sleep(10)
-            pytest.fail("not canceled")
+            steps.append("not canceled")
 
-    assert reason_of(asyncio.run, main()) == "fenced"
+    assert (reason_of(asyncio.run, main()), steps) == ("fenced", ["rolled back"])
 
 
 def test_fence_refuses_handles_and_cursors_that_it_cannot_use(client):
