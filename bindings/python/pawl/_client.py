@@ -120,7 +120,8 @@ class Client(native.Unpicklable):
             on_lost: Called once, on a new thread, when the lock is lost or reaches max_hold, or
                 the client is closed.
             cancel_on_loss: Whether those same events cancel an `async with` block or a decorated
-                coroutine function.
+                coroutine function. A rejection by Fence or assert_held() only raises LockLost, so
+                that the rollback can run.
 
         Raises:
             UsageError: An option is out of range.

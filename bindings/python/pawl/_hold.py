@@ -367,10 +367,12 @@ class Hold:
         is_first = not self._losses and self._is_first("_loss_notified")
         # A rejection replaces an earlier reason, so that later checks agree with its exception.
         self._losses.insert(0 if error.reason == "fenced" else len(self._losses), error)
+        # A rejection is already being raised in the work. A cancellation would interrupt the
+        # rollback that follows, and can leave the database connection unusable.
+        if error.reason != "fenced" and (watcher := self._watcher):
+            watcher()
         if not is_first:
             return
-        if watcher := self._watcher:
-            watcher()
         if on_lost := self._settings.on_lost:
             try:
                 threading.Thread(
