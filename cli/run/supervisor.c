@@ -310,11 +310,17 @@ static void stop_leftovers(struct supervisor *s)
 }
 
 /* Returns whether to keep the previous deadline although only @left_ns of the lease remain. A step
- * of the wall clock can take most of the lease at once, and the library then renews it. The job
- * must not be stopped before that renewal has had a sixth of the lease, or is overdue. */
-static bool awaits_renewal(const struct supervisor *s, int64_t left_ns)
+ * of the wall clock can take most of the lease at once, and the library then renews it. Unless a
+ * renewal is already overdue, the job must not be stopped before the store can reply. */
+static bool awaits_renewal(const struct supervisor *s, int64_t left_ns, int64_t now_ns)
 {
-    return !s->run->no_renew && !s->renewal_overdue &&
+    int64_t max_hold_left_ms = pawl_lock_max_hold_remaining_ms(s->lock);
+    /* The maximum hold time cuts the last lease short, so its renewal only looks overdue. */
+    bool is_last_lease =
+        max_hold_left_ms > 0 &&
+        now_ns + max_hold_left_ms * NS_PER_MS <= s->valid_until_ns + kill_margin_ns(s->lease_ns);
+
+    return !s->run->no_renew && (!s->renewal_overdue || is_last_lease) &&
            left_ns < shutdown_time_ns(s, s->lease_ns) + s->lease_ns / 6;
 }
 
@@ -326,7 +332,7 @@ static int64_t read_lease(struct supervisor *s, int64_t now_ns)
 
     s->lease_ns = MAX(s->lease_ns, left_ns);
     /* An unconfirmed lock reports no remaining time. */
-    if (left_ns == 0 || (until_ns < s->valid_until_ns && awaits_renewal(s, left_ns)))
+    if (left_ns == 0 || (until_ns < s->valid_until_ns && awaits_renewal(s, left_ns, now_ns)))
         return now_ns + READ_INTERVAL_MIN_NS;
     s->valid_until_ns = until_ns;
     return now_ns + MAX(s->lease_ns / READS_PER_LEASE, READ_INTERVAL_MIN_NS);

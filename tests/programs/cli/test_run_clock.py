@@ -59,6 +59,20 @@ def test_slow_store_gets_time_to_confirm_a_lease_that_a_step_has_nearly_used_up(
         job.finish()
 
 
+def test_step_in_the_last_lease_before_the_maximum_hold_does_not_stop_the_job(clock):
+    with (
+        RedisServer(tcp=True) as server,
+        SlowLink(server.port) as link,
+        Job(link, "--max-hold", "30s", env=clock.env) as job,
+    ):
+        job.token()
+        link.delay_s = 0.2
+        time.sleep(22)
+        clock.step(8)
+        time.sleep(2)
+        job.finish()
+
+
 def test_job_is_stopped_before_steps_add_up_to_its_lease_while_the_store_is_silent(clock):
     with RedisServer() as server, Job(server, env=clock.env, stderr=subprocess.PIPE) as job:
         job.token()
