@@ -316,6 +316,11 @@ static void report_lapse(struct service *service)
 {
     if (!service->discovered || service->lapsed || !is_unconfirmed(service))
         return;
+    /* A step of the wall clock ends a confirmation early, and the next poll renews it. Requests are
+     * refused until then, but the sentinels have not failed. */
+    if (pawli_boot_ns() < service->tenure->until_ns &&
+        pawli_node_may_be_process(service->node, service->tenure->run_id))
+        return;
     service->lapsed = true;
     pawli_conn_log(pawli_node_conn(service->node), PAWL_LOG_WARN, "%s", service->tenure->detail);
     service->events.state(service->events.arg, PAWL_ENOTREADY, service->tenure->detail);
