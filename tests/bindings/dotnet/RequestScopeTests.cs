@@ -365,9 +365,10 @@ public sealed class RequestScopeTests
             await app.Locks.ForceReleaseAsync("k");
             Record.Exception(http.GetLock().ThrowIfLost);
             thrown.SetResult();
+            // Wait here: the end of the request disposes a linked token, whose pending callbacks then never run.
+            await Eventually(() => app.Log.Named("LostCallbackFailed").Any());
         };
         Assert.Equal(503, (await app.PostAsync("/mvc/empty")).Status);
-        await Eventually(() => app.Log.Named("LostCallbackFailed").Any());
         var entry = Assert.Single(app.Log.Named("LostCallbackFailed"));
         Assert.Equal(("k", true), (entry.LockName, entry.Error!.GetBaseException() is FormatException));
     }
