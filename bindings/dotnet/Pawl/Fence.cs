@@ -169,6 +169,10 @@ public sealed class Fence
     {
         if (!await RunAsync(target, Native.SQL_CHECK, blocking, cancellationToken).ConfigureAwait(false))
             throw Reject();
+        // After a rejection, the database can still accept another resource or another transaction. That work would
+        // commit, and then be reported as failed.
+        if (unwrapped is { IsRejected: true })
+            throw unwrapped.CreateLostException(null);
     }
 
     private async Task<bool> RunAsync(Target target, int statement, bool blocking, CancellationToken cancellationToken)

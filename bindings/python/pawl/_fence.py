@@ -162,6 +162,10 @@ class Fence:
             )
         if not is_latest:
             raise self._rejection()
+        # After a rejection, the database can still accept another resource or another transaction.
+        # That work would commit, and then be reported as failed.
+        if self._handle._is_rejected:
+            self._handle._raise_if_lost()
 
     def _rejection(self) -> LockLost:
         error = LockLost(

@@ -113,6 +113,8 @@ public sealed class FenceTests : IDisposable
         fence.Check(transaction);
         var unclaimed = new Fence(handle, "other");
         Assert.Equal(LockLossReason.Fenced, Assert.Throws<LockLostException>(() => unclaimed.Check(transaction)).Reason);
+        // The database would accept this check, but the lock now counts as lost.
+        Assert.Equal(LockLossReason.Fenced, Assert.Throws<LockLostException>(() => fence.Check(transaction)).Reason);
         transaction.Commit();
         Assert.Throws<InvalidOperationException>(() => fence.Check(transaction));
         Assert.Contains("TransactionScope", Assert.Throws<InvalidOperationException>(() => fence.Check(db)).Message);

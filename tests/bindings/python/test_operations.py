@@ -316,6 +316,16 @@ def test_rejection_fails_every_handle_of_the_grant_but_releases_nothing(client, 
     await_true(lambda: len(notified) == 3, "on_lost")
 
 
+def test_rejection_also_fails_a_fence_check_that_the_database_accepts(client):
+    handle = client.lock("k").acquire()
+    with contextlib.closing(sqlite3.connect(":memory:")) as database:
+        pawl.Fence.create_table(database.cursor())
+        pawl.Fence(handle).claim(database.cursor())
+        assert reason_of(reject, handle) == "fenced"
+        assert reason_of(pawl.Fence(handle).check, database.cursor()) == "fenced"
+    assert reason_of(handle.release) == "fenced"
+
+
 def test_rejection_replaces_an_earlier_reason_and_spares_the_next_grant(client, redis):
     with pytest.raises(pawl.LockLost, match="latest claim"), client.lock("k") as outer:
         inner = client.lock("k").acquire()

@@ -7,6 +7,8 @@ internal sealed partial class LockHandle
     /// <summary>Identifies one grant of a lock name. A holder and all its re-entries have the same grant.</summary>
     public readonly record struct Grant(string Name, long Token, LockOwner Owner);
 
+    public bool IsRejected => loss == LockLossReason.Fenced;
+
     /// <summary>Returns the grant of each name, or none if the handle is disposed.</summary>
     public Grant[] GetGrants()
     {
@@ -42,7 +44,7 @@ internal sealed partial class LockHandle
 
     /// <summary>Returns a rejected handle that this new handle has re-entered with an explicit owner.</summary>
     private LockHandle? FindRejectedHolder() => provider.HasSeenRejection && request.Owner is not null
-        ? HeldThrough(provider).FirstOrDefault(other => other.loss == LockLossReason.Fenced && HasOneOf(other.GetGrants()))
+        ? HeldThrough(provider).FirstOrDefault(other => other.IsRejected && HasOneOf(other.GetGrants()))
         : null;
 
     private bool HasOneOf(Grant[] grants) =>
