@@ -718,7 +718,7 @@ void pawl_lock_free(struct pawl_lock *lock);
  * resource that checks the fencing token is safe against such a pause.
  *
  * Forward steps of this machine's wall clock count as elapsed time, because the machine may have
- * been frozen. They fail the check only if they have used up the lease since its last renewal.
+ * been frozen. If they have used up the lease since its last renewal, the check fails.
  *
  * @retval PAWL_OK           The lock is held.
  * @retval PAWL_EXPIRING     The lock is held, but the maximum hold time is reached: stop working.
@@ -875,8 +875,8 @@ int pawl_lock_detach(struct pawl_lock *lock, char *text, size_t size);
  * @retval PAWL_OK             The hold was released, or it has no minimum hold time and a
  *                             recovering server does not have it.
  * @retval PAWL_STILL_HELD     The hold was released, and its owner has other holds.
- * @retval PAWL_ENOTHELD       The hold was released before, has expired, or has another name. Or it
- *                             has a minimum hold time, and a recovering server does not have it.
+ * @retval PAWL_ENOTHELD       The hold was released before, has expired, or has another name. A
+ * hold with a minimum hold time also gets this result if a recovering server does not have it.
  * @retval PAWL_EINDETERMINATE The store did not reply. The hold may have been released.
  * @note Thread-safe.
  */

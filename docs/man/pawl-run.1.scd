@@ -58,8 +58,9 @@ Your shell handles > FILE, $(...) and && outside the lock. To protect them: -- s
 *--on-busy fail|skip*
 	Exit with 246 or 0 if the lock is busy; --wait defaults to 0. The lock counts as busy only if it
 	has another holder. In an outage or after a split vote on Redlock, pawl retries for up to 2 minutes.
-	It fails if a holder that only a minority of the nodes shows may have run COMMAND: one that is
-	over 5s old (1s without --min-hold), or whose minimum hold could end before the retry.
+	A holder on a minority of the nodes counts as a split vote until it is 5s old (1s
+	without --min-hold). An older holder may be running COMMAND, so pawl exits with 251. It also does so if
+	that holder's minimum hold could end before the retry.
 
 *-E, --exit CODE*
 	Exit code for a busy lock; REASON=CODE,... sets the others.
