@@ -230,10 +230,6 @@ static void run_sweep(void **state)
 
     if (broken)
         skip();
-    if (only_point > 0 && only_mark != "-+"[sweep->persistent])
-        return;
-    if (sweep->breaks != BREAKS_CALL && scenario->way != BY_SOCKET)
-        return; /* the relay has one address */
     broken = true;
     start_sanitizer_thread();
     before = measure_usage();
@@ -267,18 +263,28 @@ static void run_sweep(void **state)
 static const struct sweep *all_sweeps;
 static size_t n_all_sweeps;
 
+static bool applies(const struct sweep *sweep)
+{
+    if (only_point > 0 && only_mark != "-+"[sweep->persistent])
+        return false;
+    /* The relay has one address. */
+    return sweep->breaks == BREAKS_CALL || scenario->way == BY_SOCKET;
+}
+
 static int run_scenario(size_t i)
 {
     struct CMUnitTest tests[SWEEPS_MAX] = { 0 };
+    size_t n = 0;
 
     scenario = &scenarios[i];
     for (size_t j = 0; j < n_all_sweeps; j++) {
-        tests[j].name = all_sweeps[j].name;
-        tests[j].test_func = run_sweep;
-        tests[j].initial_state = (void *)&all_sweeps[j];
+        if (!applies(&all_sweeps[j]))
+            continue;
+        tests[n].name = all_sweeps[j].name;
+        tests[n].test_func = run_sweep;
+        tests[n++].initial_state = (void *)&all_sweeps[j];
     }
-    return _cmocka_run_group_tests(scenario->name, tests, n_all_sweeps, setup_scenario,
-                                   teardown_scenario);
+    return _cmocka_run_group_tests(scenario->name, tests, n, setup_scenario, teardown_scenario);
 }
 
 int run_sweeps(const struct sweep *sweeps, size_t n_sweeps, const char *only)
