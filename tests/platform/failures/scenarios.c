@@ -146,12 +146,15 @@ static uint64_t start_acquire(struct fixture *fx, struct done *done)
     return id;
 }
 
-/* Waits until the waiter is queued. After a fault that may never happen. */
-static void await_queued(const struct fixture *fx)
+/* Waits until the waiter is queued behind @held. After a fault that may never happen. Neither does
+ * it if a busy machine has stalled this process until @held expired; the sweep then repeats. */
+static void await_queued(struct fixture *fx, struct pawl_lock *held)
 {
     int64_t began_ms = now_ms();
 
     while (!queued(fx) && !(fault_injected(fx) && now_ms() > began_ms + 30)) {
+        if (!fault_injected(fx) && !check_result(fx, pawl_lock_check(held), 0))
+            return;
         pause_ms(1);
         (void)check_duration(fx, began_ms, 1000, 0, "a place in the queue");
     }
@@ -167,7 +170,7 @@ static void handoff(struct fixture *fx)
         return;
     snprintf(peer, sizeof peer, "%s", pawl_lock_owner(held));
     if (start_acquire(fx, &done) != 0) {
-        await_queued(fx);
+        await_queued(fx, held);
         checked_release(fx, held, NULL);
         await_completion(fx, &done);
         /* If the release was lost, the lock stays held and the wait times out. */
@@ -193,11 +196,13 @@ static void cancel_a_wait(struct fixture *fx)
         return;
     id = start_acquire(fx, &done);
     if (id != 0) {
-        await_queued(fx);
+        await_queued(fx, held);
         rc = pawl_cancel(fx->client, id);
         await_completion(fx, &done);
         if (rc == 0)
             EXPECT_RESULT(done.result, PAWL_ECANCELED);
+        else if (fx->slow) /* the waiter may have got the expired lock */
+            checked_release(fx, done.lock, NULL);
         else /* already completed */
             (void)check_result(fx, done.result, PAWL_ECANCELED);
     }
