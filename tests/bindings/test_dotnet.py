@@ -451,7 +451,7 @@ def test_example_needs_only_postgresql(serve):
         slow.resume()
         status, body = reply(stale)
         assert (status, json.loads(body)["type"]) == (503, "urn:pawl:lock-lost")
-        await_true(lambda: "does not see its grant" in slow.log.read_text(), "the log entry")
+        await_true(lambda: "database has rejected" in slow.log.read_text(), "the log entry")
         assert get(other, "/api/order/1001")["userId"] == "next"
         assert get(other, "/api/stock/default")["stock"] == 97
 
