@@ -1,6 +1,7 @@
 """Base classes: a Store is a group of server processes (Member) that clients reach by one URL."""
 
 import contextlib
+import functools
 import os
 import re
 import shutil
@@ -57,9 +58,15 @@ def require_backend(name):
         raise Unavailable(f"pawl was built without the {name} store; ./dev build says why")
 
 
+@functools.cache
+def version_output(*command):
+    """Return what the command prints. Cached per command, as a test can select another server."""
+    return subprocess.check_output(command, text=True)
+
+
 def require_version(name, minimum, *command):
     """Raise Unavailable if the command prints a version below `minimum`, a (major, minor) pair."""
-    found = re.search(r" (\d+)\.?(\d*)", subprocess.check_output(command, text=True))
+    found = re.search(r" (\d+)\.?(\d*)", version_output(*command))
     if (int(found[1]), int(found[2] or 0)) < minimum:
         raise Unavailable(
             f"pawl needs {name} {minimum[0]}.{minimum[1]} or later, not {found[0].strip()}"

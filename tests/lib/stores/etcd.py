@@ -1,6 +1,5 @@
 """An etcd cluster. PAWL_ETCD_SERVER selects the server program."""
 
-import functools
 import json
 import os
 import subprocess
@@ -23,7 +22,6 @@ from stores.base import (
 ENVIRONMENT = {"ETCD_UNSUPPORTED_ARCH": "arm64"} if os.uname().machine == "aarch64" else None
 
 
-@functools.cache
 def server_program():
     require_backend("etcd")
     program = os.environ.get("PAWL_ETCD_SERVER") or find_program("etcd", error=Unavailable)

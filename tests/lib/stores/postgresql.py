@@ -3,7 +3,6 @@
 PAWL_POSTGRESQL_BIN selects the folder of another version's programs.
 """
 
-import functools
 import glob
 import os
 import pwd
@@ -29,7 +28,6 @@ from stores.base import (
 from stores.redis import make_certificates
 
 
-@functools.cache
 def programs_folder():
     require_backend("postgresql")
     installed = sorted(glob.glob("/usr/lib/postgresql/*/bin/initdb"), reverse=True)

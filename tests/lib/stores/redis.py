@@ -1,6 +1,5 @@
 """A single Redis or Valkey server, and the server process that all Redis stores are built from."""
 
-import functools
 import os
 import re
 import shutil
@@ -10,7 +9,15 @@ import tempfile
 import setup_step
 from cases import await_true
 from resp import Client
-from stores.base import Member, Store, Unavailable, claim_port, find_program, free_port
+from stores.base import (
+    Member,
+    Store,
+    Unavailable,
+    claim_port,
+    find_program,
+    free_port,
+    version_output,
+)
 
 
 def server_program():
@@ -19,9 +26,8 @@ def server_program():
     )
 
 
-@functools.cache
 def server_version():
-    output = subprocess.check_output([server_program(), "--version"], text=True)
+    output = version_output(server_program(), "--version")
     return tuple(map(int, re.search(r"(\d+)\.(\d+)", output).groups()))
 
 

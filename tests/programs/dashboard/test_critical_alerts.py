@@ -237,6 +237,7 @@ def test_healthy_files(observer):
 def test_healthy_postgresql(observer, monkeypatch, package):
     monkeypatch.setenv("PAWL_POSTGRESQL_BIN", str(install(observer, package)))
     store = observer.enter_context(PostgreSQL(n_standbys=1))
+    assert store.sql("SHOW server_version").startswith(package.partition("=")[2])
     store.sql("ALTER SYSTEM SET synchronous_standby_names = '*'")
     store.sql("SELECT pg_reload_conf()")
     observer.watch(store.url)
