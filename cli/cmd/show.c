@@ -122,7 +122,7 @@ int command_show(int argc, char **argv)
         json_print(info_json(info));
     else
         print_lock(info);
-    if (info != NULL && info->unconfirmed && info->kind == PAWL_KIND_PAWL)
+    if (info != NULL && info->unconfirmed)
         print_notice("%s", unconfirmed_text(info));
     if (record != NULL && !common_options.json)
         (void)printf("\n%s\n%s\n", lone_start_record_text(),

@@ -156,6 +156,8 @@ bool info_is_held_by(const struct pawl_lock_info *info, const char *owner)
 
 const char *unconfirmed_text(const struct pawl_lock_info *info)
 {
+    if (info->kind != PAWL_KIND_PAWL)
+        return _("only a minority of the Redlock nodes shows this key, and others do not reply");
     return format_text(
         _("it is unknown whether %s acquired the lock %s ago: only a minority of the Redlock nodes shows that, and others do not reply"),
         info->holders[0]->host, format_duration(info->holders[0]->held_ms));

@@ -54,6 +54,7 @@ def test_key_on_a_minority_of_redlock_nodes_gets_no_invented_holder():
         redlock.members[2].kill()
         shown = pawl(redlock, "show", "k", code=0)
     assert "no expiry" in shown.out and "acquired the lock" not in shown.err
+    assert "only a minority" in shown.err
 
 
 def test_a_lock_of_etcdctl_is_named(job):
