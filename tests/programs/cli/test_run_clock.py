@@ -7,7 +7,7 @@ import pytest
 
 import stores
 from cases import HANG_TIMEOUT_S
-from pawl_cli import LOST, Job, environment, pawl
+from pawl_cli import LOST, PAWL, Job, environment, pawl
 from proxy import Proxy
 from stores.redis import RedisServer
 from wall_clock import CORRECTIONS, WallClock
@@ -83,3 +83,14 @@ def test_job_is_stopped_before_steps_add_up_to_its_lease_while_the_store_is_sile
         assert time.monotonic() - start < 15
         server.resume()
         assert job.wait(HANG_TIMEOUT_S) == LOST
+
+
+def test_step_during_the_grace_period_brings_sigkill_forward(redis, clock):
+    command = [PAWL, "run", "--no-renew", "--lease", "90s", "--grace", "30s", "k", "--"]
+    command += ["sh", "-c", "trap '' TERM; echo $PAWL_FENCE; exec cat"]
+    with Job(redis, command=command, env=clock.env, stderr=subprocess.PIPE) as job:
+        job.token()
+        clock.step(60)
+        assert "stopping the job" in job.stderr.readline()
+        clock.step(15)  # At most 15 s of the lease remain.
+        assert job.wait(18) == LOST

@@ -339,15 +339,19 @@ class EndsRivalAfterOneInspection(Proxy):
     """Once a client has inspected the lock on this node, deletes the lock there."""
 
     def __init__(self, node, age_ms):
-        self.node, self.age_ms = node, age_ms
+        self.node, self.age_ms, self.has_rival = node, age_ms, True
+        self.mutex = threading.Lock()  # set_age() would recreate a key that was just deleted.
         super().__init__(node.port)
 
     def change(self, _number, to_server, data):
-        if self.node("EXISTS", "k"):
+        with self.mutex:
+            if not self.has_rival:
+                return data
             if to_server:  # The rival's age must not depend on the speed of this machine.
                 set_age(self.node, "k", self.age_ms)
             elif b"\r\npawl\r\n" in data:  # the layout in the reply to an inspection
                 self.node("DEL", "k")
+                self.has_rival = False
         return data
 
 
@@ -371,6 +375,26 @@ def test_split_vote_is_retried_but_a_job_on_a_minority_is_not(redlock, options, 
         run = pawl(url, "run", "--on-busy", "skip", *options, *JOB, code=code)
     assert run.out == ("ran\n" if code == 0 else "")
     assert ("only a minority" in run.err) == (code != 0)
+
+
+class FailsLaterInspections(EndsRivalAfterOneInspection):
+    """Closes the connection instead of replying that the rival has ended. Acquires still work."""
+
+    def change(self, number, to_server, data):
+        is_not_locked = not to_server and b":-103\r\n" in data  # PAWL_ENOTLOCKED
+        if is_not_locked and not self.has_rival:
+            return None
+        return super().change(number, to_server, data)
+
+
+@pytest.mark.slow
+def test_vote_is_not_retried_if_the_store_cannot_show_that_it_has_ended(redlock):
+    first, second, _ = redlock.members
+    write_lock(first, "k", token=1)
+    with FailsLaterInspections(first, age_ms=0) as link:
+        url = redlock.url_for([link.port, second.port, free_port()])
+        run = pawl(url, "run", "--on-busy", "skip", "--min-hold", "5m", *JOB, code=REFUSED)
+    assert run.out == "" and "only a minority" in run.err
 
 
 def test_nested_run_does_not_start_with_its_record_on_a_minority_of_redlock_nodes(redlock):
