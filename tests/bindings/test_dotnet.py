@@ -61,7 +61,8 @@ def scenario(name):
 
 @pytest.mark.parametrize("name", CLASSES)
 def test_xunit_class(name):
-    xunit("-class", name, PAWL_LIBRARY=NO_LIBRARY if name == "MockTests" else "")
+    env = dotnet_sdk.BUILD_ENVIRONMENT if name == "AnalyzerTests" else {}  # They run the compiler.
+    xunit("-class", name, PAWL_LIBRARY=NO_LIBRARY if name == "MockTests" else "", **env)
 
 
 def test_lock_excludes_and_reenters_on_every_store(store):

@@ -35,6 +35,7 @@ class Terminal(subprocess.Popen):
         env = {
             **os.environ,
             **dotnet_sdk.ENVIRONMENT,
+            **dotnet_sdk.BUILD_ENVIRONMENT,
             "PATH": f"{Path(dotnet_sdk.find()).parent}:{os.environ['PATH']}",
             "MSBUILDDISABLENODEREUSE": "1",
             "UseSharedCompilation": "false",

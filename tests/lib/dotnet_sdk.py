@@ -19,7 +19,11 @@ import dotnet_cli
 ARTIFACTS = Path(BUILD, "dotnet")
 ENVIRONMENT = dotnet_cli.environment(ARTIFACTS)
 # The SDK's tools end too soon to gain from these optimizations, which cost CPU time.
-BUILD_ENVIRONMENT = {"DOTNET_TieredPGO": "0", "DOTNET_gcServer": "0"}
+BUILD_ENVIRONMENT = {
+    "DOTNET_TieredPGO": "0",
+    "DOTNET_gcServer": "0",
+    "DOTNET_TC_CallCountThreshold": "2000",  # in hexadecimal: recompile only the hottest methods
+}
 NUGET_CACHE = Path(ENVIRONMENT["NUGET_PACKAGES"])
 NUGET_UNREACHABLE = "error NU1301"
 RUN_ID = os.environ.get("PYTEST_XDIST_TESTRUNUID") or uuid.uuid4().hex

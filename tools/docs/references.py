@@ -64,6 +64,7 @@ def run_docfx():
         "DOTNET_CLI_TELEMETRY_OPTOUT": "1",
         "DOTNET_NOLOGO": "1",
         "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1",
+        "DOTNET_TieredPGO": "0",  # docfx ends too soon to gain from it
         "MSBUILDDISABLENODEREUSE": "1",
         "NuGetAudit": "false",
     }
