@@ -1,18 +1,24 @@
 """pawl run while the wall clock of its host is stepped."""
 
+import contextlib
+import ctypes
+import os
 import subprocess
 import time
 
 import pytest
 
 import stores
-from cases import HANG_TIMEOUT_S
+from cases import HANG_TIMEOUT_S, await_true
+from clitest import held, supervisor_of
 from pawl_cli import LOST, PAWL, Job, environment, pawl
 from proxy import Proxy
 from stores.redis import RedisServer
 from wall_clock import CORRECTIONS, WallClock
 
 pytestmark = pytest.mark.slow
+
+PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
 
 
 @pytest.fixture
@@ -94,3 +100,41 @@ def test_step_during_the_grace_period_brings_sigkill_forward(redis, clock):
         assert "stopping the job" in job.stderr.readline()
         clock.step(15)  # At most 15 s of the lease remain.
         assert job.wait(18) == LOST
+
+
+@contextlib.contextmanager
+def main_thread_stopped(pid):
+    """Unlike SIGSTOP, this lets the library's thread continue."""
+    ptrace = ctypes.CDLL(None).ptrace
+    if ptrace(PTRACE_SEIZE, pid, None, None) != 0:
+        pytest.skip("ptrace is not permitted")
+    try:
+        assert ptrace(PTRACE_INTERRUPT, pid, None, None) == 0
+        os.waitpid(pid, 0)
+        yield
+    finally:
+        ptrace(PTRACE_DETACH, pid, None, None)
+
+
+class SilentAfterTheAcquire(Proxy):
+    has_acquired = False
+
+    def change(self, _number, to_server, data):
+        if to_server and b"\r\nk\r\n" in data and not self.has_acquired:
+            self.has_acquired = self.silent = True
+        return data
+
+
+def test_step_between_the_grant_and_the_start_delays_the_job(redis, clock):
+    pawl(redis, "run", "k", "--", "true", code=0)  # loads the scripts
+    with SilentAfterTheAcquire(redis.socket) as link, Job(link, env=clock.env) as job:
+        await_true(lambda: held(redis), "the grant")
+        with main_thread_stopped(supervisor_of(redis)):
+            link.silent = False
+            time.sleep(1)  # No event shows that the library has received the grant.
+            link.silent = True
+            clock.step(3600)
+        assert not job.has_started(wait_s=1)
+        link.silent = False
+        job.token()
+        job.finish()

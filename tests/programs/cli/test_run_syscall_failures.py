@@ -159,7 +159,8 @@ def test_job_does_not_start_after_the_lock_expired(redis, top):
     assert not os.path.exists(mark)
 
 
-def test_job_starts_once_a_new_lock_is_confirmed(redis, top):
+@pytest.mark.parametrize("step_s", [1, 3600])
+def test_job_starts_once_a_new_lock_is_confirmed(redis, top, step_s):
     """The wall clock jumps while the acquire is in flight, as when a virtual machine resumes."""
     clock = Path(top, "clock")
     clock.write_bytes(bytes(8))
@@ -168,7 +169,7 @@ def test_job_starts_once_a_new_lock_is_confirmed(redis, top):
         def change(self, _number, to_server, data):
             if to_server and b"job-lock" in data:
                 with clock.open("r+b") as file:
-                    file.write(struct.pack("q", 10**9))
+                    file.write(struct.pack("q", step_s * 10**9))
                 time.sleep(0.3)
             return data
 
