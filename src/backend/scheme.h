@@ -99,6 +99,10 @@ int pawli_url_add_variable(struct pawli_url *url, const char *name, const char *
  * If the name is repeated, the last value applies. */
 struct pawli_url_param *pawli_url_find_param(struct pawli_url *url, const char *name);
 
+/* Refuses a @value that contains a password option, as after the wrong separator in
+ * "prefix=shop: password=...". Logs and error messages would show that password as part of the
+ * value. pawli_url_add_param() makes this check for every parameter that is not a password. */
+int pawli_url_check_no_password(const struct pawli_url *url, const char *value);
 /* Tests whether a parameter, even an unknown one, may have a password as its value. */
 bool pawli_url_may_hold_password(const char *name);
 /* Makes pawli_url_remove_passwords() omit @len characters of the original text. @start is their

@@ -40,6 +40,27 @@ struct pawli_url_param *pawli_url_find_param(struct pawli_url *url, const char *
     return NULL;
 }
 
+static const char *example_of_options(const struct pawli_url *url)
+{
+    return url->separator == '&' ? "?prefix=shop:&name=web" : url->form;
+}
+
+int pawli_url_check_no_password(const struct pawli_url *url, const char *value)
+{
+    static const char *const names[] = { "password", "pwd", "psw" };
+
+    for (size_t i = 0; i < COUNT(names); i++) {
+        for (const char *at = value; (at = strcasestr(at, names[i])) != NULL;) {
+            at += strlen(names[i]);
+            if (at[strspn(at, PAWLI_SPACES)] == '=')
+                return pawli_url_error("a password is inside another option's value; separate "
+                                       "options with '%c', as in %s",
+                                       url->separator, example_of_options(url));
+        }
+    }
+    return 0;
+}
+
 int pawli_url_add_param(struct pawli_url *url, const char *name, const char *value)
 {
     const struct pawli_dialect *dialect = dialect_of(url);
@@ -48,7 +69,7 @@ int pawli_url_add_param(struct pawli_url *url, const char *name, const char *val
 
     if (value == NULL || !pawli_text_consists_of(name, PAWLI_UNRESERVED))
         return pawli_url_error("a parameter must have the form name=value, as in %s",
-                               is_url ? "?prefix=shop:&name=web" : url->form);
+                               example_of_options(url));
     for (const struct pawli_alias *alias = dialect->aliases; alias != NULL && alias->name != NULL;
          alias++) {
         if (pawli_text_is_one_of(name, alias->aliases)) {
@@ -57,6 +78,9 @@ int pawli_url_add_param(struct pawli_url *url, const char *name, const char *val
             param.value = value[0] != '\0' || is_url ? value : NULL;
         }
     }
+    if (!pawli_text_is_one_of(param.name, "password sentinel_password sslpassword") &&
+        pawli_url_check_no_password(url, value) < 0)
+        return PAWL_EURL;
     param.taken = pawli_text_is_one_of(name, dialect->ignored) || param.value == NULL;
     if (is_url && pawli_url_find_param(url, param.name) != NULL)
         return pawli_url_error("parameter \"%.40s\" is given twice", param.name);
@@ -283,13 +307,13 @@ static int check_characters(const struct pawli_url *url, const char *text)
     if (strpbrk(text, "\t\r\n") != NULL)
         return pawli_url_error("it contains a line break or a tab");
     if (strpbrk(text, " #") != NULL)
-        return pawli_url_error("write a space as %%20 and '#' as %%23");
+        return pawli_url_error("write a space as %%20 and '#' as %%23; separate options with '&'");
     if (strstr(text, "://") != NULL)
         return pawli_url_error("list all hosts in one URL, as in %s://a,b", url->scheme->name);
     /* Reject connection string syntax inside a URL. In "host,password=a@b", the end of the password
      * would be parsed as the host, and appear in logs. */
     if (strcasestr(text, ",password=") != NULL || strcasestr(text, ";password=") != NULL)
-        return pawli_url_error("%suse %s",
+        return pawli_url_error("%suse %s and separate options with '&'",
                                dialect_of(url)->parse_connection_string != NULL
                                    ? "write a connection string without a scheme, or "
                                    : "",

@@ -1,6 +1,8 @@
 /* The scheme file://. The URL's path is the folder that stores the locks. */
 #include <stddef.h>
 
+#include <pawl.h>
+
 #include "backend/scheme.h"
 #include "backend/url.h"
 #include "util/text.h"
@@ -14,6 +16,8 @@ static int parse_folder(struct pawli_url *url, char *host, char *path)
     if ((host[0] != '\0' && !pawli_text_is_word(host, "localhost")) || url->username != NULL ||
         url->password != NULL || path == NULL || path[0] == '\0' || path[0] == '/')
         return pawli_url_error("use " FORM ": three slashes and an absolute path on this machine");
+    if (pawli_url_check_no_password(url, path) < 0)
+        return PAWL_EURL;
     url->path = pawli_text_percent_decode(path);
     return 0;
 }

@@ -514,21 +514,6 @@ static int complete_sslmode(struct pawli_url *url)
     return 0;
 }
 
-/* Returns whether a password is inside another parameter's value, as after the wrong separator in
- * "?user=app;password=...". Logs and error messages would then show the password. */
-static bool has_misplaced_password(const struct pawli_url *url)
-{
-    for (size_t i = 0; i < url->n_params; i++) {
-        const struct pawli_url_param *param = &url->params[i];
-
-        if (param->value != NULL && !is_password(param->name) &&
-            (strcasestr(param->value, "password=") != NULL ||
-             strcasestr(param->value, "pwd=") != NULL))
-            return true;
-    }
-    return false;
-}
-
 /* Completes a parsed address with the environment and the defaults, and validates it. As in libpq,
  * a parameter such as dbname overrides the same part of the URL. */
 static int complete(struct pawli_url *url)
@@ -553,10 +538,6 @@ static int complete(struct pawli_url *url)
     if (rc == 0 && is_npgsql(url) &&
         (strchr(url->path, '=') != NULL || (username != NULL && strchr(username, '=') != NULL)))
         return pawli_url_error("separate options with semicolons, as in " STRING_FORM);
-    if (rc == 0 && has_misplaced_password(url))
-        return pawli_url_error("a password is inside another option's value; separate options "
-                               "with '%c'",
-                               url->separator);
     return rc < 0 ? rc : complete_sslmode(url);
 }
 

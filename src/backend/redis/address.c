@@ -184,7 +184,8 @@ static int add_item(struct pawli_url *url, char *item)
         pawli_url_mark_secret(url, item, item_len + 1);
     /* Ignore "$COMMAND=...", with which StackExchange.Redis renames or disables a command. pawl
      * checks the commands that it needs when it connects. */
-    return name[0] == '$' ? 0 : pawli_url_add_param(url, name, pawli_text_trim(value));
+    return name[0] == '$' ? pawli_url_check_no_password(url, value)
+                          : pawli_url_add_param(url, name, pawli_text_trim(value));
 }
 
 /* The syntax of the .NET clients: "host:port,name=value,...", without any escaping. */
