@@ -23,6 +23,9 @@
 #include "sys/clock.h"
 #include "sys/signals.h"
 
+/* The whitespace and quotes that a connection string may have around a value. */
+#define VALUE_PADDING " \t\r\n\"'"
+
 /* systemd sets these variables to the PID of pawl run, for socket activation and for its watchdog.
  * The job would ignore those features unless the variables have its own PID, so the forked child
  * appends its PID to these strings before exec. */
@@ -78,8 +81,8 @@ static bool url_names_variable(const char *url, const char *setting)
 
     while (url != NULL && (url = strcasestr(url, "password_env")) != NULL) {
         url += strlen("password_env");
-        url += strspn(url, " =");
-        if (strcspn(url, " ,;&") == len && strncmp(url, setting, len) == 0)
+        url += strspn(url, VALUE_PADDING "=");
+        if (strcspn(url, VALUE_PADDING ",;&") == len && strncmp(url, setting, len) == 0)
             return true;
     }
     return false;

@@ -298,11 +298,12 @@ def test_password_variable_of_the_url_is_withheld():
             done = pawl(None, "run", *options, "k", "--", "env", env=env)
             assert done.code == 0 and "THE=kept" in done.out, done.err
             assert ("secret77" in done.out) == ("--pass-url" in options)
-        env = environment("Host=db;password_env=THEPASS;Database=shop", THEPASS="secret77")
-        done = pawl(
-            None, "run", "--url", redis.url + "?password=secret77", "k", "--", "env", env=env
-        )
-        assert done.code == 0 and "secret77" not in done.out, done
+        for value in ("THEPASS", '"THEPASS"', " 'THEPASS' ", "\tTHEPASS\r\n"):
+            env = environment(f"Host=db;password_env={value};Database=shop", THEPASS="secret77")
+            done = pawl(
+                None, "run", "--url", redis.url + "?password=secret77", "k", "--", "env", env=env
+            )
+            assert done.code == 0 and "secret77" not in done.out, done
 
 
 def test_odd_names_are_used_literally(redis):
