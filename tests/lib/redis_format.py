@@ -120,8 +120,8 @@ def set_age(redis, name, age_ms):
     shift_grant_time(redis, name, int(time.time() * 1000) - age_ms - granted_ms)
 
 
-def write_lock(redis, name, token):
-    owner, hold_id = "0" * 32, "1" * 32
+def write_lock(redis, name, token, owner="0" * 32):
+    hold_id = "1" * 32
     redis(
         "HSET", name, f"{owner}:{hold_id}", 1, "@" + hold_id, f"1000 {token} 3600000 0 v2 h 1 1 b"
     )

@@ -45,9 +45,13 @@ struct query_round {
     } nodes[];
 };
 
-static uint64_t token_of(const struct pawl_lock_info *info)
+/* Identifies the holder in one node's reply. Other libraries' locks have no token, and all count as
+ * the same holder. */
+static uint64_t holder_of(const struct pawl_lock_info *info)
 {
-    return info != NULL && info->holders_len > 0 ? info->holders[0]->token : 0;
+    if (info == NULL || info->holders_len == 0 || info->holders[0]->token == 0)
+        return 0;
+    return pawli_tally_holder(info->holders[0]->token, info->holders[0]->owner);
 }
 
 /* Moves the waiters of a Redlock from @gate, the helper lock for which they queue, to @info. The
@@ -78,10 +82,10 @@ static int take_waiters(struct pawl_lock_info *info, struct pawl_lock_info *gate
     return 0;
 }
 
-/* Chooses the reply that describes the holder with @token. While some nodes still have its hold,
+/* Chooses the reply that describes @holder (see holder_of). While some nodes still have its hold,
  * the holder counts as released only if a majority says so. Callers take a released holder for the
  * record of a job's start, but on a minority it does not keep the job from starting again. */
-static struct pawli_reply *choose_reply(struct query_round *round, uint64_t token)
+static struct pawli_reply *choose_reply(struct query_round *round, uint64_t holder)
 {
     struct pawli_reply *held = NULL, *released = NULL;
     size_t n_released = 0;
@@ -89,7 +93,7 @@ static struct pawli_reply *choose_reply(struct query_round *round, uint64_t toke
     for (size_t i = round->quorum->n_voters; i > 0; i--) {
         struct pawli_reply *reply = &round->nodes[i - 1].lock.req.reply;
 
-        if (reply->info == NULL || token_of(reply->info) != token)
+        if (reply->info == NULL || holder_of(reply->info) != holder)
             continue;
         if (reply->info->holders[0]->count > 0) {
             held = reply;
@@ -164,7 +168,7 @@ static void on_reply(struct pawli_request *req)
         return;
     }
     if (req->key == round->lock_key &&
-        pawli_tally_add(&round->tally, request->voter, req->reply.code, token_of(req->reply.info),
+        pawli_tally_add(&round->tally, request->voter, req->reply.code, holder_of(req->reply.info),
                         req->reply.detail))
         pawli_loop_timer_set(loop, &round->timer, pawli_boot_ns() + PAWLI_STRAGGLER_NS);
     if (--round->n_pending > 0)

@@ -398,7 +398,8 @@ static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
     struct hold *hold = hold_of(base);
     const struct pawli_quorum *quorum = hold->quorum;
     struct pawli_tally *tally = &hold->tally;
-    bool has_majority = pawli_tally_add(tally, voter, reply->code, reply->token, reply->detail);
+    uint64_t holder = pawli_tally_holder(reply->token, reply->owner);
+    bool has_majority = pawli_tally_add(tally, voter, reply->code, holder, reply->detail);
 
     if (reply->code == PAWL_EBUSY)
         hold->busy_detail = reply->busy_detail;

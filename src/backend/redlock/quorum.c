@@ -73,6 +73,13 @@ static int error_rank(int code)
     }
 }
 
+uint64_t pawli_tally_holder(uint64_t token, const char *owner)
+{
+    uint64_t hash = pawli_hash(PAWLI_HASH_START, &token, sizeof token);
+
+    return owner != NULL ? pawli_hash(hash, owner, strlen(owner)) : token;
+}
+
 bool pawli_tally_add(struct pawli_tally *tally, const struct pawli_voter *voter, int code,
                      uint64_t value, const char *detail)
 {

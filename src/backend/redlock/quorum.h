@@ -102,6 +102,11 @@ void pawli_voter_record_vote(struct pawli_voter *voter, int64_t sent_ns, int64_t
 /* Whether the node keeps replying later than a majority does, or has stopped replying. */
 bool pawli_voter_lags(const struct pawli_voter *voter);
 
+/* Returns the value under which a tally counts a holder: a hash of @token and @owner, or just the
+ * token if @owner is NULL. Competitors that have seen the same highest token propose the same next
+ * one. Counted by token alone, their shares of a split vote would look like one holder with a
+ * majority, and all of them would give up a lock that nobody holds. */
+uint64_t pawli_tally_holder(uint64_t token, const char *owner);
 /* Adds a node's reply to the tally. Call it at most once per node. Returns true if this reply
  * completes a majority of equal replies. Errors never form a majority, and any reply of a node with
  * voter->rejected counts as an error. */

@@ -7,6 +7,7 @@ import pytest
 from clitest import BUSY, pawl, started
 
 from proxy import Proxy
+from redis_format import write_lock
 from stores.redlock import Redlock
 
 
@@ -44,6 +45,36 @@ def test_split_vote_is_no_reason_to_skip(tmp_path):
                 node("DEL", "k")
             assert run.wait(60) == 0
     assert (tmp_path / "ran").exists()
+
+
+def write_votes(store, owners):
+    """Gives each node to the owner that one letter names, all with the same token."""
+    for node, letter in zip(store.members, owners):
+        write_lock(node, "k", token=7, owner=letter * 32)
+
+
+@pytest.mark.parametrize("owners", ["abc", "aabbc"])
+def test_votes_with_equal_tokens_are_not_one_holder(owners, tmp_path):
+    with Redlock(size=len(owners)) as store:
+        write_votes(store, owners)
+        assert "the votes are split" in pawl(store, "acquire", "--wait", "0", "k", code=BUSY).err
+        with started(
+            store, "run", "--on-busy", "skip", "k", "--", "touch", tmp_path / "ran"
+        ) as run:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                run.wait(3)
+            for node in store.members:
+                node("DEL", "k")
+            assert run.wait(60) == 0
+    assert (tmp_path / "ran").exists()
+
+
+@pytest.mark.parametrize("owners", ["abb", "acbbb"])
+def test_holder_is_recognized_beside_votes_with_its_token(owners):
+    with Redlock(size=len(owners)) as store:
+        write_votes(store, owners)
+        assert "b" * 32 in pawl(store, "show", "--json", "k").out
+        assert pawl(store, "run", "--on-busy", "skip", "k", "--", "echo", "ran", code=0).out == ""
 
 
 class EndsHolderAtRefusal(Proxy):

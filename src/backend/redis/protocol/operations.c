@@ -449,6 +449,7 @@ enum element {
     END,
     TOKEN,
     OTHER_TOKEN, /* another holder's token, or the node's token counter; may be 0 */
+    OTHER_OWNER, /* another holder's owner; may be empty */
     HOLDS,
     HOLDS_LEFT,
     TTL,
@@ -487,7 +488,7 @@ static const struct reply_format {
     { OP(RELEASE), PAWL_ENOTHELD, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RELEASE), PAWL_EUNCONFIRMED, { HOLDS_LEFT, NOTIFICATION } },
     { OP(RECLAIM), PAWL_OK, { TTL } },
-    { OP(VOTE), PAWL_EBUSY, { OTHER_TOKEN, FOREIGN } },
+    { OP(VOTE), PAWL_EBUSY, { OTHER_TOKEN, OTHER_OWNER, FOREIGN } },
     { OP(VOTE), PAWLI_STALE_TOKEN, { OTHER_TOKEN } },
     { OP(RENEW) | OP(EXTEND) | OP(INSPECT) | OP(FORCE) | OP(INIT) | OP(REFRESH), PAWL_OK, { END } },
     { OP(ACQUIRE) | OP(RECLAIM) | OP(VOTE) | OP(FORCE), PAWL_ENOTHELD, { END } },
@@ -559,7 +560,7 @@ static bool read_position(struct pawli_reply *out, const redisReply *item)
 /* Stores one element in @out. Returns whether it is valid. */
 static bool read_element(struct pawli_reply *out, enum element element, const redisReply *item)
 {
-    bool is_text = element == NOTIFICATION || element == ERROR_TEXT;
+    bool is_text = element == OTHER_OWNER || element == NOTIFICATION || element == ERROR_TEXT;
     int64_t number = item->integer;
 
     if (element == POSITION && item->type == REDIS_REPLY_ARRAY)
@@ -571,6 +572,9 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
     case OTHER_TOKEN:
         out->token = is_token(number) ? (uint64_t)number : 0;
         return out->token != 0 || element == OTHER_TOKEN;
+    case OTHER_OWNER:
+        out->owner = item->str;
+        return true;
     case HOLDS:
     case HOLDS_LEFT:
         out->count = (int)number;

@@ -190,6 +190,7 @@ struct pawli_reply {
      * it is unlimited or not reported. */
     int64_t hard_deadline_ms;
     uint64_t token;
+    const char *owner;    /* VOTE with EBUSY: who has that token, or ""; valid until done returns */
     int count;            /* the owner's number of holds on the server */
     int64_t recovery_ms;  /* with ENOTREADY: the rest of a recovery period, or 0 */
     uint64_t ticket;      /* the waiter's score in the server's queue */

@@ -36,8 +36,8 @@ FIELDS = {
     ("release", "PAWL_EUNCONFIRMED"): "holds notification",
     ("renew", "PAWL_OK"): "locks*",
     ("vote", "PAWL_OK"): "token holds ttl_ms lifetime_left_ms",
-    ("vote", "PAWL_EBUSY"): "token foreign_ttl_ms?",
-    ("vote", "PAWL_EWRONGTYPE"): "token foreign_ttl_ms?",
+    ("vote", "PAWL_EBUSY"): "token owner foreign_ttl_ms?",
+    ("vote", "PAWL_EWRONGTYPE"): "token owner foreign_ttl_ms?",
     ("vote", "STALE_TOKEN"): "counter",
 }
 

@@ -81,9 +81,9 @@ def test_held_lock_is_busy_for_another_owner(node):
     node.vote("ACQUIRE")
     for action in WRITES:
         reply = node.vote(action, hold=2, token=11, owner=OTHER)
-        assert reply == Busy(token=10, foreign_ttl_ms=None)
+        assert reply == Busy(token=10, owner=ME.encode(), foreign_ttl_ms=None)
     node.release(min_hold_ms=LEASE_MS)
-    assert node.vote("ACQUIRE", hold=2, token=11, owner=OTHER) == Busy(token=0)
+    assert node.vote("ACQUIRE", hold=2, token=11, owner=OTHER) == Busy(token=0, owner=b"")
 
 
 def test_other_kinds_of_keys_are_not_entered(node, redis):

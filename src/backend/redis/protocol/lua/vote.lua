@@ -11,7 +11,7 @@
 -- Replies:
 --   now_us   a free lock was granted with this token and the full lease
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: unlimited)}
---   {PAWL_EBUSY, now_us, the holder's token or 0, ttl_ms if the key is not a pawl lock}
+--   {PAWL_EBUSY, now_us, the holder's token or 0, its owner or '', ttl_ms if the key is not a pawl lock}
 --   {STALE_TOKEN, now_us, the counter}
 --   {PAWL_ENOTHELD, PAWL_ELOST_REVOKED or an error code, now_us}, {PAWL_ESERVER, now_us, message}
 local lock, tombstones, counter, contended, marker = unpack(KEYS)
@@ -69,9 +69,9 @@ if needs_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
     return reenter(record, holder, hold, now_us)
   elseif record.size > 0 or action == VOTE_YIELD and redis.call('EXISTS', contended) == 1 then
     local other = list_holders(record)[1]
-    local other_token = other and other.holds ~= '' and other.token or 0
-    return {record.error or PAWL_EBUSY, now_us, other_token + 0,
-            record.foreign and record.ttl_ms or nil}
+    local code = record.error or PAWL_EBUSY
+    if other and other.holds ~= '' then return {code, now_us, other.token + 0, other.owner} end
+    return {code, now_us, 0, '', record.foreign and record.ttl_ms or nil}
   end
 end
 
