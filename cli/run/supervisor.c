@@ -36,6 +36,11 @@
  * the lease is read this many times during its length, and at short intervals after a step. */
 #define READS_PER_LEASE 30
 #define READ_INTERVAL_MIN_NS (50 * NS_PER_MS)
+/* A smaller change in the end of the lease is rounding or a scheduling delay, and not a step. */
+#define STEP_MIN_NS (100 * NS_PER_MS)
+/* How long the store gets to confirm the lock after a step. That is enough for two replies of 2 s,
+ * because an older renewal may have to finish first. */
+#define CONFIRMATION_WAIT_NS (5000 * NS_PER_MS)
 
 enum supervisor_state {
     SUPERVISOR_ACQUIRING,
@@ -69,6 +74,9 @@ struct supervisor {
     /* The effective length of the lease, which can be less than --lease: the longest remaining time
      * that the lock has had so far. */
     int64_t lease_ns;
+    int64_t reported_until_ns; /* the end of the lease at the last read, even if it was not used */
+    int64_t step_ns;           /* when that end last moved earlier, as after a clock step */
+    uint64_t renewals_at_step; /* the number of successful renewals at that time */
     bool renewal_overdue;
     const char *renewal_error; /* why the renewal is overdue, or NULL if that is unknown */
     bool release_confirmed;
@@ -253,6 +261,14 @@ static void stop_after_loss(struct supervisor *s, int result)
     stop_job(s, exit_code_for(result), reason);
 }
 
+static uint64_t count_renewals(const struct supervisor *s)
+{
+    struct pawl_stats stats = { .size = sizeof stats };
+
+    (void)pawl_client_stats(s->request.client, &stats);
+    return stats.renewals;
+}
+
 /* Returns the reason why the lease is about to expire. */
 static int expiry_reason(const struct supervisor *s, int64_t shutdown_ns)
 {
@@ -263,6 +279,10 @@ static int expiry_reason(const struct supervisor *s, int64_t shutdown_ns)
 
     if (left_ms != PAWL_UNLIMITED && left_ms * NS_PER_MS <= shutdown_ns + early)
         return PAWL_EXPIRING;
+    /* After a freeze near the maximum hold time, even a successful renewal leaves the lease short.
+     * Do not blame the store for that. */
+    if (count_renewals(s) > s->renewals_at_step && s->valid_until_ns < s->step_ns + s->lease_ns / 2)
+        return PAWL_ELOST_EXPIRED;
     return s->run->no_renew ? PAWL_ELOST_EXPIRED : PAWL_ELOST_UNREACHABLE;
 }
 
@@ -312,7 +332,8 @@ static void stop_leftovers(struct supervisor *s)
 /* Returns whether to keep the previous deadline although only @left_ns of the lease remain. A step
  * of the wall clock can take most of the lease at once, and the library then renews it. Unless a
  * renewal is already overdue, the job must not be stopped before the store can reply. */
-static bool awaits_renewal(const struct supervisor *s, int64_t left_ns, int64_t now_ns)
+static bool awaits_renewal(const struct supervisor *s, int64_t left_ns, uint64_t n_renewals,
+                           int64_t now_ns)
 {
     int64_t max_hold_left_ms = pawl_lock_max_hold_remaining_ms(s->lock);
     /* The maximum hold time cuts the last lease short, so its renewal only looks overdue. */
@@ -320,6 +341,11 @@ static bool awaits_renewal(const struct supervisor *s, int64_t left_ns, int64_t 
         max_hold_left_ms > 0 &&
         now_ns + max_hold_left_ms * NS_PER_MS <= s->valid_until_ns + kill_margin_ns(s->lease_ns);
 
+    /* After a real freeze, the lease stays short while the store is silent, and near the maximum
+     * hold time. With the previous deadline, the job would then outlive its lock. The first renewal
+     * to succeed may have been sent before the step, so only the second ends the wait early. */
+    if (now_ns >= s->step_ns + CONFIRMATION_WAIT_NS || n_renewals >= s->renewals_at_step + 2)
+        return false;
     return !s->run->no_renew && (!s->renewal_overdue || is_last_lease) &&
            left_ns < shutdown_time_ns(s, s->lease_ns) + s->lease_ns / 6;
 }
@@ -327,12 +353,20 @@ static bool awaits_renewal(const struct supervisor *s, int64_t left_ns, int64_t 
 /* Updates valid_until_ns from the remaining lease. Returns when to read the lease again. */
 static int64_t read_lease(struct supervisor *s, int64_t now_ns)
 {
+    /* Count first, so that the remaining time includes the effect of every counted renewal. */
+    uint64_t n_renewals = count_renewals(s);
     int64_t left_ns = pawl_lock_remaining_ms(s->lock) * NS_PER_MS;
     int64_t until_ns = now_ns + left_ns;
 
+    if (until_ns < s->reported_until_ns - STEP_MIN_NS) {
+        s->step_ns = now_ns;
+        s->renewals_at_step = n_renewals;
+    }
+    s->reported_until_ns = until_ns;
     s->lease_ns = MAX(s->lease_ns, left_ns);
     /* An unconfirmed lock reports no remaining time. */
-    if (left_ns == 0 || (until_ns < s->valid_until_ns && awaits_renewal(s, left_ns, now_ns)))
+    if (left_ns == 0 ||
+        (until_ns < s->valid_until_ns && awaits_renewal(s, left_ns, n_renewals, now_ns)))
         return now_ns + READ_INTERVAL_MIN_NS;
     s->valid_until_ns = until_ns;
     return now_ns + MAX(s->lease_ns / READS_PER_LEASE, READ_INTERVAL_MIN_NS);
@@ -418,6 +452,7 @@ static void start_job(struct supervisor *s)
      * kill the job before the lease expires. So give the frontend that deadline before the fork. */
     if (left_ns > 0) {
         s->valid_until_ns = now_ns + left_ns;
+        s->reported_until_ns = s->valid_until_ns;
         s->lease_ns = left_ns;
         publish_deadline(s, kill_by_ns);
     }

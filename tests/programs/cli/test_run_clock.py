@@ -13,12 +13,14 @@ from cases import HANG_TIMEOUT_S, await_true
 from clitest import held, supervisor_of
 from pawl_cli import LOST, PAWL, Job, environment, pawl
 from proxy import Proxy
+from redis_format import set_age
 from stores.redis import RedisServer
 from wall_clock import CORRECTIONS, WallClock
 
 pytestmark = pytest.mark.slow
 
 PTRACE_DETACH, PTRACE_SEIZE, PTRACE_INTERRUPT = 17, 0x4206, 0x4207
+IGNORES_SIGTERM = ["sh", "-c", "trap '' TERM; echo $PAWL_FENCE; exec cat"]
 
 
 @pytest.fixture
@@ -65,18 +67,60 @@ def test_slow_store_gets_time_to_confirm_a_lease_that_a_step_has_nearly_used_up(
         job.finish()
 
 
-def test_step_in_the_last_lease_before_the_maximum_hold_does_not_stop_the_job(clock):
+@pytest.mark.parametrize("delay_s", [0.2, 2])
+def test_step_in_the_last_lease_before_the_maximum_hold_does_not_stop_the_job(clock, delay_s):
     with (
         RedisServer(tcp=True) as server,
         SlowLink(server.port) as link,
         Job(link, "--max-hold", "30s", env=clock.env) as job,
     ):
         job.token()
-        link.delay_s = 0.2
+        link.delay_s = delay_s
         time.sleep(22)
         clock.step(8)
-        time.sleep(2)
+        time.sleep(2 + 2 * delay_s)
         job.finish()
+
+
+def test_slow_store_gets_time_to_confirm_a_short_lease(clock):
+    with (
+        RedisServer(tcp=True) as server,
+        SlowLink(server.port) as link,
+        Job(link, "--lease", "9s", env=clock.env) as job,
+    ):
+        job.token()
+        link.delay_s = 2
+        clock.step(7)
+        time.sleep(1)
+        link.delay_s = 0
+        time.sleep(5)
+        job.finish()
+
+
+@pytest.mark.parametrize("left_s", [4, 9])
+def test_job_does_not_outlive_a_last_lease_that_a_freeze_has_shortened(redis, clock, left_s):
+    command = [PAWL, "run", "--max-hold", "30s", "k", "--", *IGNORES_SIGTERM]
+    with Job(redis, command=command, env=clock.env, stderr=subprocess.PIPE) as job:
+        job.token()
+        expiry = time.monotonic() + left_s
+        set_age(redis, "k", (35 - left_s) * 1000)  # The grace period adds 5 s to the maximum hold.
+        redis("PEXPIRE", "k", left_s * 1000)
+        clock.step(30 - left_s)
+        assert job.wait(HANG_TIMEOUT_S) == LOST
+        assert time.monotonic() < expiry
+        assert "unreachable" not in job.stderr.read()
+
+
+def test_job_does_not_outlive_its_lease_after_a_freeze_while_the_store_is_silent(clock):
+    with RedisServer() as server, Job(server, env=clock.env, stderr=subprocess.PIPE) as job:
+        job.token()
+        server.pause()
+        expiry = time.monotonic() + 9
+        clock.step(21)
+        assert "stopping the job" in job.stderr.readline()
+        assert time.monotonic() < expiry
+        server.resume()
+        assert job.wait(HANG_TIMEOUT_S) == LOST
 
 
 def test_job_is_stopped_before_steps_add_up_to_its_lease_while_the_store_is_silent(clock):
@@ -93,7 +137,7 @@ def test_job_is_stopped_before_steps_add_up_to_its_lease_while_the_store_is_sile
 
 def test_step_during_the_grace_period_brings_sigkill_forward(redis, clock):
     command = [PAWL, "run", "--no-renew", "--lease", "90s", "--grace", "30s", "k", "--"]
-    command += ["sh", "-c", "trap '' TERM; echo $PAWL_FENCE; exec cat"]
+    command += IGNORES_SIGTERM
     with Job(redis, command=command, env=clock.env, stderr=subprocess.PIPE) as job:
         job.token()
         clock.step(60)
