@@ -1,3 +1,5 @@
+using System.Collections;
+using System.Reflection;
 using Microsoft.Data.Sqlite;
 
 /// <summary>The rules of the API, on SQLite. test_fence.py pauses holders on every database.</summary>
@@ -91,6 +93,44 @@ public sealed class FenceTests : IDisposable
         await AssertFencedAsync(() => Task.Run(inner.ThrowIfLost));
         await AssertFencedAsync(() => Task.Run(outer.ThrowIfLost));
         next.ThrowIfLost();
+    }
+
+    /// <summary>
+    /// A rejection first collects the provider's handles, and then queries each one. Another thread can free a refused
+    /// re-entry in between. No callback runs at that point, so this test takes the two steps through reflection.
+    /// </summary>
+    [Fact]
+    public async Task ARejectionCanQueryAReentryThatWasJustRefused()
+    {
+        await using var outer = await locks.AcquireAsync(new("k") { Reentrant = false });
+        var blocker = await locks.AcquireAsync(new("blocker") { Reentrant = false });
+        var type = outer.GetType();
+        var active = (IDictionary)type.GetField("Active", BindingFlags.NonPublic | BindingFlags.Static)!.GetValue(null)!;
+        var earlier = active.Values.Cast<object>().ToArray();
+        var reentry = locks.AcquireAsync(new("blocker", "k") { Owner = outer.Owner }).AsTask();
+        await locks.Queued("blocker", 1);
+        var collected = Assert.Single(active.Values.Cast<object>().Except(earlier));
+
+        await AssertFencedAsync(() => RejectAsync(new(outer)));
+        await blocker.DisposeAsync();
+        await AssertFencedAsync(() => reentry);
+        Assert.Equal(0L, type.GetMethod("FindFencingToken")!.Invoke(collected, ["k"]));
+        Assert.Empty((IEnumerable)type.GetMethod("GetGrants")!.Invoke(collected, [])!);
+    }
+
+    [Fact]
+    public void AFurtherFenceAllocatesNoMoreForALargeCart()
+    {
+        Assert.InRange(BytesOfSecondFence(256), 0, 2 * BytesOfSecondFence(2));
+
+        long BytesOfSecondFence(int nameCount)
+        {
+            using var handle = locks.Acquire(new(Enumerable.Range(0, nameCount).Select(i => $"sku:{i}").ToArray()));
+            _ = new Fence(handle, "sku:0");
+            var before = GC.GetAllocatedBytesForCurrentThread();
+            GC.KeepAlive(new Fence(handle, "sku:1"));
+            return GC.GetAllocatedBytesForCurrentThread() - before;
+        }
     }
 
     [Fact]

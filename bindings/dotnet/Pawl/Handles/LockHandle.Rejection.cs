@@ -7,13 +7,16 @@ internal sealed partial class LockHandle
     /// <summary>Identifies one grant of a lock name. A holder and all its re-entries have the same grant.</summary>
     public readonly record struct Grant(string Name, long Token, LockOwner Owner);
 
+    // Cached, because a multi-key lock has a Fence for each name, and each Fence needs all grants. Guarded by lock (pointer).
+    private Grant[]? ownGrants;
+
     public bool IsRejected => loss == LockLossReason.Fenced;
 
     /// <summary>Returns the grant of each name, or none if the handle is disposed.</summary>
     public Grant[] GetGrants()
     {
         lock (pointer)
-            return disposed ? [] : Array.ConvertAll(request.NameArray, name => new Grant(name, GetFencingToken(name), Owner));
+            return disposed ? [] : ownGrants ??= Array.ConvertAll(request.NameArray, name => new Grant(name, GetFencingToken(name), Owner));
     }
 
     /// <summary>

@@ -439,6 +439,10 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
 
     private void Free()
     {
+        // Accept can refuse a granted handle that a rejection on another thread has already found through HeldThrough.
+        // If that thread used the freed pointer, it would throw before it has marked the rejected handles as lost.
+        lock (pointer)
+            disposed = true;
         Active.TryRemove(id, out _);
         pointer.Dispose();
     }
