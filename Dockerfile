@@ -59,7 +59,8 @@ RUN meson setup build -Ddebug=false -Dtests=false -Detcd=enabled -Dpostgresql=en
     install -D -s -t /out/bin build/bin/pawl build/bin/pawl-dashboard build/bin/pawl-orders && \
     install -D -s -t /out/lib build/lib/libpawl.so.0
 # hiredis and the ZooKeeper client are linked statically, so their licenses go with the programs.
-RUN install -D -m 644 -t /out/share/doc/pawl LICENSE && \
+# Debian's copyright file lacks ZooKeeper's NOTICE, which zookeeper-license.txt has.
+RUN install -D -m 644 -t /out/share/doc/pawl LICENSE tools/dist/zookeeper-license.txt && \
     cp /usr/share/doc/libhiredis-dev/copyright /out/share/doc/pawl/hiredis && \
     cp /usr/share/doc/libzookeeper-st-dev/copyright /out/share/doc/pawl/zookeeper
 # The packages of the shared libraries. Their names differ between Debian releases.

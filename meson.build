@@ -66,6 +66,22 @@ endif
 
 install_headers('include/pawl.h', 'include/pawl_admin.h')
 subdir('src')
+
+# For the NuGet package and the wheel, licenses.txt describes the code that is linked into libpawl.
+# Its first line is an SPDX expression. Each further line names a license text in tools/dist.
+license_expression = 'MIT'
+license_files = hiredis_is_static ? ['hiredis-license.txt'] : []
+if zookeeper_dep.found()
+  license_expression += ' AND Apache-2.0'
+  license_files += 'zookeeper-license.txt'
+endif
+if hiredis_is_static or zookeeper_dep.found() # ZooKeeper's hash table has this license too
+  license_expression += ' AND BSD-3-Clause'
+endif
+configure_file(output: 'licenses.txt', capture: true,
+  command: [python, '-c', 'import sys; [print(line) for line in sys.argv[1:]]',
+    license_expression, license_files])
+
 if meson.is_subproject() or not get_option('programs')
   subdir_done()
 endif

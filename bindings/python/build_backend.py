@@ -28,6 +28,8 @@ LIBRARY_SOURCES = [
     "meson_options.txt",
     "include/*.h",
     "src/**/*",
+    "tools/dist/hiredis-license.txt",
+    "tools/dist/zookeeper-license.txt",
     "tools/embed.py",
     "tools/embed_text.py",
     "tools/man3.py",
@@ -156,13 +158,15 @@ def build_wheel(wheel_directory, config_settings=None, metadata_directory=None):
     The wheel is not portable, because libpawl links to this system's shared libraries.
     """
     with tempfile.TemporaryDirectory() as build:
+        library = build_library(build)
+        expression, *names = Path(build, "licenses.txt").read_text("utf-8").splitlines()
         return write_wheel(
             wheel_directory,
             re.sub(r"[-.]", "_", sysconfig.get_platform()),
             "libpawl.so",
-            build_library(build),
-            "MIT",
-            {},
+            library,
+            expression,
+            {name: (SOURCE / "tools/dist" / name).read_bytes() for name in names},
         )
 
 

@@ -12,6 +12,7 @@ import dotnet_sdk
 import setup_step
 from cases import BUILD, HANG_TIMEOUT_S, SOURCE, VERSION, run_captured, skip_unless_permitted
 from dotnet_apps import curl, documented, reply, running_app
+from package_licenses import assert_nuget_licenses_match
 from stores.redis import RedisServer
 
 if os.environ.get("PAWL_SANITIZE"):
@@ -107,6 +108,11 @@ def test_library_needs_no_newer_symbols_than_the_image_has(packages, tmp_path):
     assert {library for library, _ in needed} == IMAGE_VERSIONS.keys()
     for library, version in needed:
         assert tuple(map(int, version.split("."))) <= IMAGE_VERSIONS[library]
+
+
+def test_packages_of_dev_pack_and_dotnet_pack_have_the_licenses_of_their_code(packages, feed):
+    assert_nuget_licenses_match(packages)
+    assert_nuget_licenses_match(feed)
 
 
 def start_up_error(in_image, app, address="memory://"):

@@ -97,6 +97,13 @@ def test_wheel_names_all_licenses(target):
     assert set(metadata.get_all("License-File")) == files == {"LICENSE", *library.licenses(target)}
 
 
+def test_license_copies_for_builds_from_source_match_the_pinned_sources():
+    texts = library.licenses(TARGETS["linux-x64"])
+    for source in (library.HIREDIS, library.ZOOKEEPER):
+        copy = library.SOURCE / f"tools/dist/{source.name}-license.txt"
+        assert copy.read_bytes().split() == texts[f"{source.name}-{source.version}.txt"].split()
+
+
 @pytest.mark.parametrize("pattern", ["*.whl", "Pawl.[0-9]*.nupkg"])
 def test_packages_contain_the_schema_and_the_licenses_of_bundled_code(pattern):
     if pattern == "Pawl.[0-9]*.nupkg":

@@ -1,6 +1,7 @@
 """The declarations, the documented examples, and installation from source."""
 
 import ctypes
+import email
 import re
 import shutil
 import subprocess
@@ -13,6 +14,7 @@ from python_binding import PROGRAMS, examples, pawl, run_python
 
 import stores
 from cases import SOURCE
+from package_licenses import assert_licenses_match
 
 
 def test_declarations_match_the_headers():
@@ -110,5 +112,13 @@ def test_pip_builds_and_installs_without_an_index(redis, tmp_path, origin):
     [info] = venv.glob("lib/*/site-packages/pawl_lock-*.dist-info")
     assert "Tag: py3-none-linux_" in (info / "WHEEL").read_text()
     assert (info / "licenses/LICENSE").exists() and (info.parent / "pawl/py.typed").exists()
+    metadata = email.message_from_bytes((info / "METADATA").read_bytes())
+    assert_licenses_match(
+        (info.parent / "pawl/libpawl.so").read_bytes(),
+        metadata["License-Expression"],
+        b"".join(
+            (info / "licenses" / name).read_bytes() for name in metadata.get_all("License-File")
+        ),
+    )
     code = f"import pawl\nwith pawl.Client({redis.url!r}).lock('k') as lock: print(lock.token)"
     assert int(subprocess.check_output([venv / "bin/python", "-c", code], env={})) > 0
