@@ -29,7 +29,7 @@ public static class LockHttpContextExtensions
     {
         ArgumentNullException.ThrowIfNull(name);
         return Find(context, name) ?? throw new InvalidOperationException(
-            $"The request does not hold lock '{name}'. Pass the name with its values filled in, and without the prefix.");
+            $"The request does not hold lock '{Printable.Escape(name)}'. Pass the name with its values filled in, and without the prefix.");
     }
 
     private static ILockHandle? Find(HttpContext context, string? name) =>

@@ -11,7 +11,7 @@ internal sealed class JobServices
     public JobServices(IServiceProvider root, string? providerKey)
     {
         (Root, this.providerKey) = (root, providerKey);
-        Logger = root.GetRequiredService<ILoggerFactory>().CreateLogger("Pawl.Scheduling");
+        Logger = root.GetRequiredService<ILoggerFactory>().CreateLogger("Pawl.Scheduling").WithEscaping();
         Metrics = root.GetRequiredService<JobMetrics>();
         Time = root.GetService<TimeProvider>() ?? TimeProvider.System;
         Locks = Find<ILockProvider>(root) ?? throw new InvalidOperationException(

@@ -42,14 +42,16 @@ internal sealed partial class Schedule
         ArgumentException.ThrowIfNullOrWhiteSpace(cron);
         ArgumentNullException.ThrowIfNull(options.TimeZone);
         if (Encoding.UTF8.GetByteCount(name) > MaxNameBytes || name.StartsWith("pawl:", StringComparison.Ordinal))
-            throw new ArgumentException($"The name '{name}' must have at most {MaxNameBytes} bytes, and not start with 'pawl:'.", nameof(name));
+            throw new ArgumentException(
+                $"The name '{Printable.Escape(name)}' must have at most {MaxNameBytes} bytes, and not start with 'pawl:'.", nameof(name));
         if (options.MinHold < TimeSpan.FromSeconds(1))
-            throw new ArgumentException($"MinHold of job '{name}' is {options.MinHold}, but must be at least 1 s.");
+            throw new ArgumentException($"MinHold of job '{Printable.Escape(name)}' is {options.MinHold}, but must be at least 1 s.");
         (JobType, Name, Options) = (jobType, name, options);
         var fields = cron.Split([' ', '\t'], StringSplitOptions.RemoveEmptyEntries);
         if (fields is [.., "?", _, var weekdays] && fields.Length <= 6 && NumericWeekday().IsMatch(weekdays))
         {
-            throw new ArgumentException($"The schedule '{cron}' of job '{name}' has Quartz's '?' and the numeric weekday '{weekdays}'."
+            throw new ArgumentException(
+                $"The schedule '{cron}' of job '{Printable.Escape(name)}' has Quartz's '?' and the numeric weekday '{weekdays}'."
                 + " 1 means Sunday in Quartz, but Monday in cron. Write weekdays as names, such as MON-FRI.", nameof(cron));
         }
         try
@@ -60,7 +62,7 @@ internal sealed partial class Schedule
         }
         catch (FormatException error)
         {
-            throw new ArgumentException($"The schedule '{cron}' of job '{name}' is invalid. {error.Message} A schedule has"
+            throw new ArgumentException($"The schedule '{cron}' of job '{Printable.Escape(name)}' is invalid. {error.Message} A schedule has"
                 + " five fields, such as '0 2 * * *', or six that begin with the second. A field for the year is not supported.", nameof(cron), error);
         }
     }

@@ -2,6 +2,7 @@ using System.Diagnostics.CodeAnalysis;
 using System.Diagnostics.Metrics;
 using Microsoft.Extensions.DependencyInjection.Extensions;
 using Microsoft.Extensions.Hosting;
+using Pawl;
 using Pawl.Scheduling;
 
 namespace Microsoft.Extensions.DependencyInjection;
@@ -48,7 +49,7 @@ public static class ScheduledJobExtensions
         if (services.Any(service => service.ServiceType == typeof(Schedule) && service.ImplementationInstance is Schedule other
             && (other.Name, other.Options.Provider) == (name, options.Provider) && other.JobType != typeof(TJob)))
         {
-            throw new InvalidOperationException($"Another scheduled job has the name '{name}'. Each job needs its own.");
+            throw new InvalidOperationException($"Another scheduled job has the name '{Printable.Escape(name)}'. Each job needs its own.");
         }
         services.TryAddScoped<TJob>();
         services.TryAddSingleton(root => new JobMetrics(root.GetService<IMeterFactory>()));

@@ -3,8 +3,8 @@ namespace Pawl;
 /// <summary>The base class of pawl's exceptions.</summary>
 public abstract class PawlException : Exception
 {
-    /// <summary>Creates an exception with a message and an optional cause.</summary>
-    protected PawlException(string message, Exception? innerException) : base(message, innerException) { }
+    /// <summary>Creates an exception with a message and an optional cause. Escapes control characters.</summary>
+    protected PawlException(string message, Exception? innerException) : base(Printable.Escape(message), innerException) { }
 
     /// <summary>
     /// The name of the lock that the error is about, or null if it is not about a lock. The names of a multi-key lock

@@ -61,7 +61,7 @@ public sealed class Fence
         if (request is { Mode: not LockMode.Exclusive })
         {
             throw new ArgumentException(
-                $"Lock '{request}': only an exclusive lock can fence, because other holders run concurrently.",
+                $"Lock '{Printable.Escape(request.ToString())}': only an exclusive lock can fence, because other holders run concurrently.",
                 nameof(handle));
         }
         this.handle = handle;

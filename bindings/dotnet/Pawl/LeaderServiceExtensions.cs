@@ -49,7 +49,8 @@ public static class LeaderServiceExtensions
         var request = new LockRequest(name) { Lease = options.Lease, MaxHold = Timeout.InfiniteTimeSpan, Label = LeaderElection.Label };
         var registration = new Registration(name, provider);
         if (services.Any(service => service.ServiceType == typeof(Registration) && registration.Equals(service.ImplementationInstance)))
-            throw new InvalidOperationException($"AddLeaderService was already called with the name '{name}'. Each service needs its own.");
+            throw new InvalidOperationException(
+                $"AddLeaderService was already called with the name '{Printable.Escape(name)}'. Each service needs its own.");
 
         return services.AddSingleton(registration).AddSingleton<IHostedService>(root =>
         {
@@ -57,7 +58,7 @@ public static class LeaderServiceExtensions
                 && service.ImplementationType == typeof(TService)))
             {
                 throw new InvalidOperationException(
-                    $"{typeof(TService).Name} would also run without lock '{name}'. Remove its AddHostedService.");
+                    $"{typeof(TService).Name} would also run without lock '{Printable.Escape(name)}'. Remove its AddHostedService.");
             }
             var locks = provider is null
                 ? root.GetService<ILockProvider>() ?? throw new InvalidOperationException("AddLeaderService needs AddPawl.")

@@ -33,7 +33,7 @@ public sealed partial class LockProvider : ILockProvider, IDisposable
         options ??= new();
         DurationRange.CheckLeaseFits(options.Lease, options.MaxHold);
         WaitTimeout = options.WaitTimeout ?? DefaultWaitTimeout;
-        Logger = logger ?? NullLogger.Instance;
+        Logger = logger?.WithEscaping() ?? NullLogger.Instance;
         Telemetry = Telemetry.For(meterFactory);
         Telemetry.StartCounters();
         Client = new(url, options, Logger);

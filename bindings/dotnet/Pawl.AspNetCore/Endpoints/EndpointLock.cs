@@ -54,7 +54,7 @@ internal sealed class EndpointLock
     public InvalidOperationException Invalid(string reason)
     {
         var names = settings.GetName is null ? $" \"{string.Join(", ", settings.Names)}\"" : "";
-        return new($"The lock{names} of {displayName} is invalid. {reason}");
+        return new(Printable.Escape($"The lock{names} of {displayName} is invalid. {reason}"));
     }
 
     /// <summary>Resolves the lock provider that the settings select.</summary>

@@ -6,7 +6,7 @@ namespace Pawl.AspNetCore;
 /// <summary>The log messages of the logger category "Pawl.AspNetCore.LockAttribute".</summary>
 internal static partial class RequestLog
 {
-    public static ILogger For(IServiceProvider services) => services.GetRequiredService<ILogger<LockAttribute>>();
+    public static ILogger For(IServiceProvider services) => services.GetRequiredService<ILogger<LockAttribute>>().WithEscaping();
 
     [LoggerMessage(20, LogLevel.Warning, "The request failed with {StatusCode} because of lock {LockName}: {Reason}")]
     public static partial void RequestFailed(this ILogger logger, Exception? error, int statusCode, string? lockName, string reason);

@@ -150,8 +150,8 @@ internal sealed class RequestLockSet : LockSet
             [] => null,
             [var only] => only.Lock.HandleFor(only.Name),
             var several => throw new InvalidOperationException(name is null
-                ? $"The endpoint holds several locks: {string.Join(", ", several.Select(each => each.Name))}. Call GetLock(name)."
-                : $"The request holds lock '{name}' in several stores. Call GetLock of that store's IScopedLocks."),
+                ? $"The endpoint holds several locks: {string.Join(", ", several.Select(each => Printable.Escape(each.Name)))}. Call GetLock(name)."
+                : $"The request holds lock '{Printable.Escape(name)}' in several stores. Call GetLock of that store's IScopedLocks."),
         };
     }
 
@@ -423,7 +423,7 @@ internal sealed class RequestLockSet : LockSet
         public bool IsWebSocketRequest => true;
 
         public Task<WebSocket> AcceptAsync(WebSocketAcceptContext context) => throw new InvalidOperationException(
-            $"Lock '{request}' lasts for the whole request, so it would last as long as the WebSocket. Set"
+            $"Lock '{Printable.Escape(request.ToString())}' lasts for the whole request, so it would last as long as the WebSocket. Set"
             + " Scope = LockScope.Action, and accept the WebSocket in the endpoint's result. For IScopedLocks, create"
             + " a scope for each message, and call BindToScope on it.");
     }

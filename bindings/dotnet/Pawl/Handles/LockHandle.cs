@@ -134,7 +134,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
     }
 
     public long GetFencingToken(string name) => Native.pawl_lock_name_token(pointer, name) is var token and not 0
-        ? token : throw new KeyNotFoundException($"'{name}' is not a name of lock '{request}'.");
+        ? token : throw new KeyNotFoundException(Printable.Escape($"'{name}' is not a name of lock '{request}'."));
 
     /// <summary>Like <see cref="GetFencingToken"/>, but returns 0 instead of throwing.</summary>
     public long FindFencingToken(string name)

@@ -24,7 +24,7 @@ internal sealed class LeaderElection(IServiceProvider root, ILockProvider locks,
 
     [DynamicallyAccessedMembers(DynamicallyAccessedMemberTypes.PublicConstructors)]
     private readonly Type type = serviceType;
-    private readonly ILogger logger = root.GetRequiredService<ILoggerFactory>().CreateLogger("Pawl");
+    private readonly ILogger logger = root.GetRequiredService<ILoggerFactory>().CreateLogger("Pawl").WithEscaping();
     private readonly TimeProvider time = root.GetService<TimeProvider>() ?? TimeProvider.System;
 
     protected override async Task ExecuteAsync(CancellationToken stoppingToken)

@@ -29,7 +29,7 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
     public void BindToScope() => Lifetime.Bind();
 
     public ILockHandle GetLock(string name) => LockSet.Find(provider, name)?.HandleFor(name)
-        ?? throw new InvalidOperationException($"The scope does not hold lock '{name}'. Call RunAndHoldAsync first.");
+        ?? throw new InvalidOperationException($"The scope does not hold lock '{Printable.Escape(name)}'. Call RunAndHoldAsync first.");
 
     public void ThrowIfLost() => LockSet.ThrowIfLost();
 
@@ -50,7 +50,8 @@ internal sealed class ScopedLocks(ILockProvider provider, TimeSpan defaultTimeou
     }
 
     private static InvalidOperationException CreateUnboundException(LockRequest request) => new(
-        $"Lock '{request}' was not acquired: pawl cannot know whether this dependency-injection scope outlasts the commit. Call"
+        $"Lock '{Printable.Escape(request.ToString())}' was not acquired: pawl cannot know whether this"
+        + " dependency-injection scope outlasts the commit. Call"
         + " scope.ServiceProvider.GetRequiredService<IScopedLocks>().BindToScope() in the code that creates the scope or commits"
         + " its work, never in a shared service. The scope must outlast the commit, and serve only one job or message. Call"
         + " ThrowIfLost() before the commit. If another scope commits, as with ABP's event handlers, use that scope's IScopedLocks.");
