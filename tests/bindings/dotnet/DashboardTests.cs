@@ -62,6 +62,20 @@ public sealed class DashboardTests
         }
     }
 
+    [Theory, InlineData("*", 200), InlineData("localhost;127.0.0.1", 400)]
+    public async Task InDevelopmentOnlyAllowedHostsRefusesAForeignHost(string allowedHosts, int status)
+    {
+        await using var app = await WebApp.StartAsync(services => services.AddPawl(NewMemoryUrl()), host =>
+        {
+            host.Configuration["AllowedHosts"] = allowedHosts;
+            host.MapPawlDashboard("/locks");
+        }, environment: "Development");
+        Assert.Equal(200, (int)(await app.Client.GetAsync("/locks/api/locks")).StatusCode);
+        app.Client.DefaultRequestHeaders.Host = "attacker.example";
+        foreach (var path in new[] { "/", "/api/locks", "/api/doctor" })
+            Assert.Equal(status, (int)(await app.Client.GetAsync($"/locks{path}")).StatusCode);
+    }
+
     [Fact]
     public async Task SigningInWithACookieLeadsBackToThePage()
     {
