@@ -38,8 +38,8 @@
 #define READ_INTERVAL_MIN_NS (50 * NS_PER_MS)
 /* A smaller change in the end of the lease is rounding or a scheduling delay, and not a step. */
 #define STEP_MIN_NS (100 * NS_PER_MS)
-/* How long the store gets to confirm the lock after a step. That is enough for two replies of 2 s,
- * because an older renewal may have to finish first. */
+/* The minimum time that the store gets to confirm the lock after a step. That is enough for two
+ * replies of 2 s, because an older renewal may have to finish first. */
 #define CONFIRMATION_WAIT_NS (5000 * NS_PER_MS)
 
 enum supervisor_state {
@@ -340,11 +340,14 @@ static bool awaits_renewal(const struct supervisor *s, int64_t left_ns, uint64_t
     bool is_last_lease =
         max_hold_left_ms > 0 &&
         now_ns + max_hold_left_ms * NS_PER_MS <= s->valid_until_ns + kill_margin_ns(s->lease_ns);
+    /* Wait beyond the minimum only while the short lease leaves time for SIGTERM and SIGKILL. */
+    bool has_timed_out =
+        now_ns >= s->step_ns + CONFIRMATION_WAIT_NS && left_ns < 4 * kill_margin_ns(s->lease_ns);
 
     /* After a real freeze, the lease stays short while the store is silent, and near the maximum
      * hold time. With the previous deadline, the job would then outlive its lock. The first renewal
      * to succeed may have been sent before the step, so only the second ends the wait early. */
-    if (now_ns >= s->step_ns + CONFIRMATION_WAIT_NS || n_renewals >= s->renewals_at_step + 2)
+    if (has_timed_out || n_renewals >= s->renewals_at_step + 2)
         return false;
     return !s->run->no_renew && (!s->renewal_overdue || is_last_lease) &&
            left_ns < shutdown_time_ns(s, s->lease_ns) + s->lease_ns / 6;

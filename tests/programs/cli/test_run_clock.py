@@ -97,6 +97,17 @@ def test_slow_store_gets_time_to_confirm_a_short_lease(clock):
         job.finish()
 
 
+def test_job_survives_a_step_and_a_stall_that_fit_into_its_lease(clock):
+    with RedisServer() as server, Job(server, env=clock.env) as job:
+        job.token()
+        server.pause()
+        clock.step(19.5)
+        time.sleep(6.5)
+        server.resume()
+        time.sleep(4)
+        job.finish()
+
+
 @pytest.mark.parametrize("left_s", [4, 9])
 def test_job_does_not_outlive_a_last_lease_that_a_freeze_has_shortened(redis, clock, left_s):
     command = [PAWL, "run", "--max-hold", "30s", "k", "--", *IGNORES_SIGTERM]
