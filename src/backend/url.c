@@ -22,6 +22,7 @@
 #define CLIENT_NAME_MAX 32
 #define TIMEOUT_MIN_MS 100
 #define TIMEOUT_MAX_MS 60000
+#define FULL_WIDTH_EQUALS "\xef\xbc\x9d" /* U+FF1D, from a Chinese input method */
 
 static const struct pawli_dialect *dialect_of(const struct pawli_url *url)
 {
@@ -52,9 +53,10 @@ int pawli_url_check_no_password(const struct pawli_url *url, const char *value)
     for (size_t i = 0; i < COUNT(names); i++) {
         for (const char *at = value; (at = strcasestr(at, names[i])) != NULL;) {
             at += strlen(names[i]);
-            if (at[strspn(at, PAWLI_SPACES)] == '=')
+            at += strspn(at, PAWLI_SPACES);
+            if (at[0] == '=' || strncmp(at, FULL_WIDTH_EQUALS, strlen(FULL_WIDTH_EQUALS)) == 0)
                 return pawli_url_error("a password is inside another option's value; separate "
-                                       "options with '%c', as in %s",
+                                       "options with '%c' (ASCII), as in %s",
                                        url->separator, example_of_options(url));
         }
     }
@@ -68,8 +70,9 @@ int pawli_url_add_param(struct pawli_url *url, const char *name, const char *val
     bool is_url = url->separator == '&';
 
     if (value == NULL || !pawli_text_consists_of(name, PAWLI_UNRESERVED))
-        return pawli_url_error("a parameter must have the form name=value, as in %s",
-                               example_of_options(url));
+        return pawli_url_error("a parameter must have the form name=value; separate options with "
+                               "'%c' (ASCII), as in %s",
+                               url->separator, example_of_options(url));
     for (const struct pawli_alias *alias = dialect->aliases; alias != NULL && alias->name != NULL;
          alias++) {
         if (pawli_text_is_one_of(name, alias->aliases)) {

@@ -93,6 +93,11 @@ def test_password_may_look_like_an_option(start, separator, options, keys):
             assert shown.startswith("ok ") and SECRET not in shown, address
 
 
+def test_full_width_equals_sign_does_not_hide_a_misplaced_password():
+    [shown] = redact([f"h,serviceName=main，password＝{SECRET}"]).values()
+    assert "inside another option's value" in shown
+
+
 def test_other_values_may_mention_a_password():
     addresses = [
         "h,prefix=reset-password:,password_file=/run/password",
