@@ -217,8 +217,17 @@ class Sentinel(Store):
             with contextlib.suppress(ReplyError):  # no suitable replica yet, or one is in progress
                 return sentinel("SENTINEL", "FAILOVER", SERVICE)
 
+        def promoted():
+            # Another sentinel can turn the promoted server back into a replica if that server was
+            # the primary a moment ago. The failover is then aborted, and must be started again.
+            primary = fields(sentinel("SENTINEL", "MASTER", SERVICE))
+            if int(primary["port"]) == old.port and "failover_in_progress" not in primary["flags"]:
+                started()
+            return self.primary() is not old
+
         await_true(started, "the start of a failover")
-        return self.await_promotion(old)
+        await_true(promoted, "a promotion")
+        return self.primary()
 
     def announce(self, server, epoch):
         """Make the only sentinel name `server`, as a peer does after a failover."""
