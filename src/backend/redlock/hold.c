@@ -42,6 +42,10 @@
 /* How often a try-lock retries if the votes are split and nobody has a majority. Without retries,
  * all competing clients could report PAWL_EBUSY for a lock that nobody holds. */
 #define SPLIT_RETRIES 8
+/* The longest random delay before such a retry, in round trips and in time. The second limit keeps
+ * all the delays together at 4 s, about half of the time that a try-lock has by default. */
+#define SPLIT_DELAY_ROUND_TRIPS 4
+#define SPLIT_DELAY_MAX_NS (500 * PAWLI_NS_PER_MS)
 #define TOKEN_INCREMENT_MAX 65536
 /* The gate's lease equals the short TTL that a Redis handoff grants anyway, so a waiter needs no
  * extra round trip to confirm the gate. */
@@ -79,6 +83,9 @@ struct hold {
     int64_t began_ns;      /* when the acquire reached this backend */
     int64_t attempt_ns;    /* when the last attempt started; 0 before the first */
     int64_t round_trip_ns; /* of the last attempt that found the lock busy */
+    /* From the start of the last attempt until a majority had replied. Unlike round_trip_ns, this
+     * does not include the wait for a silent node. */
+    int64_t majority_round_trip_ns;
     /* How long to wait for the remaining nodes when a majority has replied but does not agree. */
     int64_t straggler_wait_ns;
     unsigned n_busy; /* attempts that found the lock busy */
@@ -318,6 +325,19 @@ static void on_error(struct hold *hold, int error, const char *detail)
         complete_acquire(hold, error, NULL);
 }
 
+/* Returns the delay before a try-lock retries after a split vote. Competitors that retry within a
+ * round trip of each other split the votes again. With distant nodes, the backoff alone is shorter
+ * than that, so all of them would use up their retries and report a free lock as busy. */
+static int64_t next_split_delay_ns(struct hold *hold)
+{
+    int64_t backoff_ns = pawli_backoff_next_ns(&hold->poll_backoff);
+    int64_t limit_ns =
+        MIN(SPLIT_DELAY_ROUND_TRIPS * hold->majority_round_trip_ns, SPLIT_DELAY_MAX_NS);
+    int64_t random_ns = (int64_t)pawli_jitter(&hold->poll_backoff.seed, (uint64_t)limit_ns + 1);
+
+    return MAX(backoff_ns, random_ns);
+}
+
 /* Handles an attempt that did not get the lock: reports PAWL_EBUSY, or schedules the next attempt.
  * Two cases do not prove that the lock is held, and are retried even after the wait timeout. One is
  * a @split vote, up to SPLIT_RETRIES times. The other is a PAWLI_VOTE_YIELD attempt with a
@@ -351,6 +371,8 @@ static void on_busy(struct hold *hold, bool split, uint64_t holder_token)
     if (hold->gate_state == GATE_QUEUED && !is_try(hold))
         wake_after(hold,
                    MIN(MIN(QUEUED_POLL_NS, probe_in_ns), hold->base.deadline_ns - pawli_boot_ns()));
+    else if (split && is_try(hold))
+        wake_after(hold, next_split_delay_ns(hold));
     else
         wake_after(hold, pawli_backoff_next_ns(&hold->poll_backoff));
 }
@@ -401,6 +423,8 @@ static void on_voted(struct pawli_hold *base, const struct pawli_voter *voter,
     uint64_t holder = pawli_tally_holder(reply->token, reply->owner);
     bool has_majority = pawli_tally_add(tally, voter, reply->code, holder, reply->detail);
 
+    if (!pawli_is_error(reply->code) && tally->n_replies - tally->n_errors == quorum->majority)
+        hold->majority_round_trip_ns = pawli_boot_ns() - hold->attempt_ns;
     if (reply->code == PAWL_EBUSY)
         hold->busy_detail = reply->busy_detail;
     if (has_majority && reply->code == 0)

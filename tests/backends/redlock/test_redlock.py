@@ -1,5 +1,6 @@
 """Redlock on real servers: majorities, node failures, tokens, fairness and administration."""
 
+import contextlib
 import struct
 import time
 
@@ -9,6 +10,7 @@ import redis_format
 from actor import NO_RENEW
 from cases import await_true, preload
 from pawl_cli import pawl, try_lock
+from proxy import Proxy
 from stores.base import free_port
 from stores.redis import RedisServer
 from stores.redlock import Redlock
@@ -91,6 +93,36 @@ def test_failed_minority_is_not_waited_for(redlock, actor, fault):
     assert client.release("before") == "PAWL_OK"
     tokens = [cycle(client, f"after{i}") for i in range(50)]
     assert tokens == sorted(set(tokens))
+
+
+class DistantLink(Proxy):
+    def change(self, _number, _to_server, data):
+        time.sleep(0.02)
+        return data
+
+
+@pytest.mark.slow
+def test_simultaneous_tries_on_distant_nodes_have_a_winner(actor):
+    """Each host is near one node, and gets its vote. A winner is only very likely."""
+    with Redlock(size=3) as redlock, contextlib.ExitStack() as links:
+        hosts = [
+            actor(
+                redlock.url_for(
+                    node.port if node is near else links.enter_context(DistantLink(node.port)).port
+                    for node in redlock.members
+                )
+            )
+            for near in redlock.members
+        ]
+        for host in hosts:
+            cycle(host, "warm-up")
+        n_winners = []
+        for name in map(str, range(20)):
+            time.sleep(0.1)  # Until then, a link may still delay the releases of the last round.
+            for host in hosts:
+                host.acq(name, key=name, wait=0)
+            n_winners.append([host.got(name).result for host in hosts].count("PAWL_OK"))
+        assert n_winners.count(1) >= 18, n_winners
 
 
 def test_late_votes_are_released(redlock, actor):

@@ -136,6 +136,18 @@ static void poll_again(void)
     advance_ms(POLL_MS);
 }
 
+/* Completes an attempt, and returns the time until the acquire has started the next one or ended.
+ */
+static int64_t await_retry_ms(const struct lock *lock)
+{
+    int64_t delay_ms = 0;
+
+    deliver_all();
+    for (; lock->acquired == NO_RESULT && strcmp(pending(), "||") == 0; delay_ms++)
+        advance_ms(1);
+    return delay_ms;
+}
+
 /* ---- Grants ---- */
 
 CASE(grant_is_the_least_that_its_majority_confirmed)
@@ -255,10 +267,55 @@ CASE(try_repeats_a_split_vote_with_new_ids)
         assert_string_not_equal(oldest('a')->hold.id, id);
         memcpy(id, oldest('a')->hold.id, PAWLI_ID_LEN);
         fail_with("c", PAWL_ECONNECT);
-        poll_again();
+        assert_in_range(await_retry_ms(lock), 0, POLL_MS);
     }
     assert_int_equal(lock->acquired, PAWL_EBUSY);
     assert_int_equal(client.n_sent[PAWLI_OP_ACQUIRE], 0);
+}
+
+/* Splits the first vote of ten acquires, and returns the longest delay before a second attempt.
+ * Nodes a and b reply after @round_trip_ms. Node c fails at once, or is silent. */
+static int64_t longest_retry_delay_ms(int64_t wait_ms, int64_t round_trip_ms, bool is_c_silent)
+{
+    int64_t longest_ms = 0;
+
+    for (int i = 0; i < 10; i++) {
+        struct lock *lock = acquire(wait_ms);
+        int64_t delay_ms;
+
+        lock->owner_token = 1; /* keeps a waiter out of the gate's queue */
+        if (!is_c_silent)
+            fail_with("c", PAWL_ECONNECT);
+        advance_ms(round_trip_ms);
+        inject("a", (struct pawli_reply){ .code = PAWL_EBUSY, .token = 7 });
+        inject("b", (struct pawli_reply){ .code = PAWL_EBUSY, .token = 8 });
+        if (is_c_silent)
+            advance_ms(STRAGGLER_MS / 4);
+        delay_ms = await_retry_ms(lock);
+        assert_int_equal(lock->acquired, NO_RESULT);
+        longest_ms = MAX(longest_ms, delay_ms);
+        cancel(lock);
+        deliver_all();
+    }
+    return longest_ms;
+}
+
+CASE(try_spreads_its_retries_over_several_round_trips_up_to_a_limit)
+{
+    assert_in_range(longest_retry_delay_ms(0, 40, false), 80, 160);
+    assert_in_range(longest_retry_delay_ms(0, 2000, false), 250, 500);
+}
+
+CASE(wait_that_has_timed_out_spreads_its_retries_like_a_try)
+{
+    assert_in_range(longest_retry_delay_ms(10, 40, false), 80, 160);
+}
+
+CASE(split_vote_is_retried_at_once_by_a_waiter_or_on_near_nodes)
+{
+    assert_int_equal(longest_retry_delay_ms(WAIT_MS, 40, false), 1);
+    assert_int_equal(longest_retry_delay_ms(0, 0, false), 1);
+    assert_int_equal(longest_retry_delay_ms(0, 0, true), 1);
 }
 
 CASE(each_attempt_waits_longer_for_the_deciding_node)
@@ -1342,6 +1399,9 @@ int main(void)
         TEST(token_follows_the_median_of_a_majority_of_clocks),
         TEST(try_ends_at_a_busy_majority),
         TEST(try_repeats_a_split_vote_with_new_ids),
+        TEST(try_spreads_its_retries_over_several_round_trips_up_to_a_limit),
+        TEST(wait_that_has_timed_out_spreads_its_retries_like_a_try),
+        TEST(split_vote_is_retried_at_once_by_a_waiter_or_on_near_nodes),
         TEST(each_attempt_waits_longer_for_the_deciding_node),
         TEST(failed_node_does_not_shorten_the_wait_for_a_slow_one),
         TEST(temporary_error_is_reported_unless_another_blocks_the_majority),
