@@ -23,6 +23,7 @@
 #define TIMEOUT_MIN_MS 100
 #define TIMEOUT_MAX_MS 60000
 #define FULL_WIDTH_EQUALS "\xef\xbc\x9d" /* U+FF1D, from a Chinese input method */
+#define FULL_WIDTH_COLON "\xef\xbc\x9a"  /* U+FF1A, likewise */
 
 static const struct pawli_dialect *dialect_of(const struct pawli_url *url)
 {
@@ -386,12 +387,13 @@ static bool supports_tls(const struct pawli_url *url)
 }
 
 /* Finishes parsing: applies the parameters username, password and tls, which every store accepts,
- * and then runs the backend's own checks. */
+ * runs the backend's own checks, and then checks the user name that results. */
 static int complete_address(struct pawli_url *url)
 {
     const char *username = pawli_url_take(url, "username");
     const char *password = pawli_url_take(url, "password");
     bool tls_scheme = url->tls;
+    int rc;
 
     if (username != NULL && (url->username == NULL || username[0] == '\0'))
         url->username = username[0] != '\0' ? username : NULL;
@@ -406,7 +408,13 @@ static int complete_address(struct pawli_url *url)
     if (url->tls && !supports_tls(url))
         return pawli_url_error("TLS is not supported for this kind of address");
     url->requires_tls = url->tls;
-    return dialect_of(url)->complete != NULL ? dialect_of(url)->complete(url) : 0;
+    rc = dialect_of(url)->complete != NULL ? dialect_of(url)->complete(url) : 0;
+    /* In "user:password" with a full-width colon, the password is part of the user name, which logs
+     * and the server's errors show. */
+    if (rc == 0 && url->username != NULL && strstr(url->username, FULL_WIDTH_COLON) != NULL)
+        return pawli_url_error("the user name contains a full-width colon; separate the user name "
+                               "and the password with ':' (ASCII)");
+    return rc;
 }
 
 static int copy_text(struct pawli_url *url, const struct pawli_scheme *scheme, const char *text)

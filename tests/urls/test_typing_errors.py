@@ -98,6 +98,34 @@ def test_full_width_equals_sign_does_not_hide_a_misplaced_password():
     assert "inside another option's value" in shown
 
 
+def test_full_width_colon_after_a_user_name_is_refused():
+    addresses = [
+        f"postgres://app：{SECRET}@db",
+        f"postgresql+asyncpg://应用：{SECRET}@db:1/shop?sslmode=require",
+        f"postgres://：{SECRET}@db",
+        f"postgres://app%EF%BC%9A{SECRET}@db",
+        f"postgres://app：{SECRET}:rest@db",
+        f"postgres://db?user=app：{SECRET}",
+        f"Host=db;Username=app：{SECRET}",
+        f"redis://app：{SECRET}:rest@h",
+        f"etcd://app：{SECRET}:rest@h",
+    ]
+    for address, shown in redact(addresses).items():
+        assert "with ':' (ASCII)" in shown and SECRET not in shown, address
+
+
+def test_user_name_may_be_chinese_and_password_may_have_a_full_width_colon():
+    addresses = [
+        "postgres://应用@db",
+        f"postgres://应用（一）:a：{SECRET}@db",
+        f"postgres://app@db?password=a：{SECRET}",
+        f"Host=db;Username=应用;Password=a：{SECRET}",
+        f"redis://应用:a：{SECRET}@h",
+    ]
+    for address, shown in redact(addresses).items():
+        assert shown.startswith("ok ") and SECRET not in shown, address
+
+
 def test_other_values_may_mention_a_password():
     addresses = [
         "h,prefix=reset-password:,password_file=/run/password",
