@@ -14,6 +14,14 @@ JOIN_NS = 2 * S // 5  # maximum time from an acquire call to joining the queue
 ALLOWANCE_NS = S  # scheduling delay on a busy machine
 NOT_HELD = ("PAWL_EBUSY", "PAWL_ECANCELED")
 OWN_THREADS = os.environ.get("PAWL_SANITIZE") == "thread"  # TSan starts a background thread
+# The faults that leave two primaries serving, or return a server to older data. In these,
+# docs/guarantees.md allows one acquire to be counted twice.
+MAY_COUNT_TWICE = (
+    "isolated_replica_takes_over",
+    "disconnected_replica_promoted",
+    "replication_stalled",
+    "killed_without_fsync",
+)
 CHECKS = {}
 
 
@@ -188,9 +196,24 @@ def check_ledger(history):
         yield "nothing was written"
 
 
-@check("hold counts are correct in the client and in the store")
-def check_counts(history):
+def is_excess_excused(history, excess, acquires, at):
+    """Each acquire that overlapped a fault of MAY_COUNT_TWICE by this time excuses one count."""
+    n_excused = sum(
+        any(
+            fault.name in MAY_COUNT_TWICE
+            for fault in history.faults_between(op.start, min(op.got, at))
+        )
+        for op in acquires
+        if op.start <= at
+    )
+    return 0 < excess <= n_excused
+
+
+def wrong_counts(history):
+    """Yield ((key, owner), description, whether a fault excuses it) for each wrong hold count."""
+    acquires = collections.defaultdict(list)
     for op in history.ops:
+        acquires[op.key, op.owner].append(op)
         if (
             op.held
             and op.reentered
@@ -200,14 +223,29 @@ def check_counts(history):
                 for fault in history.faults_between(op.outer.start, op.got, op.client)
             )
         ):
-            yield f"{op} entered twice, and its count was {op.count}"
-    acquires = collections.Counter((op.key, op.owner) for op in history.ops)
+            yield (
+                (op.key, op.owner),
+                f"{op} entered twice, and its count was {op.count}",
+                is_excess_excused(history, op.count - 2, [op.outer, op], op.got),
+            )
     for seen in history.listings:
-        if (
-            seen.count > acquires.get((seen.key, seen.owner), 2)
-            or seen.left_ms == -1
-            or 0 < seen.limit < seen.n_holders
-        ):
+        ops = acquires[seen.key, seen.owner]
+        excess = seen.count - (len(ops) or 2)
+        if excess > 0:
+            yield (
+                (seen.key, seen.owner),
+                f"the store reports {seen}",
+                is_excess_excused(history, excess, ops, seen.at),
+            )
+
+
+@check("hold counts are correct in the client and in the store")
+def check_counts(history):
+    for _, description, is_excused in wrong_counts(history):
+        if not is_excused:
+            yield description
+    for seen in history.listings:
+        if seen.left_ms == -1 or 0 < seen.limit < seen.n_holders:
             yield f"the store reports {seen}"
 
 

@@ -40,6 +40,8 @@ def fault_table(history, grants, doubles):
 def lines(history, violations):
     grants = [op for ops in history.grants.values() for op in ops]
     doubles = checks.double_grants(history)
+    miscounted = {holder for holder, *_ in checks.wrong_counts(history)}
+    unexcused = {holder for holder, _, is_excused in checks.wrong_counts(history) if not is_excused}
     writes = list(checks.fenced_writes(history))
     margins = [
         other.granted - one.until
@@ -57,6 +59,10 @@ def lines(history, violations):
     yield (
         f"double grants: {len(doubles)}, of which {sum(bool(excuse) for *_, excuse in doubles)} "
         "after faults outside the guarantee"
+    )
+    yield (
+        f"wrong hold counts: {len(miscounted)}, of which {len(miscounted - unexcused)} "
+        "with two primaries or older data"
     )
     yield f"fenced writes: {len(writes)}, of which {sum(not ok for _, ok, _ in writes)} rejected"
     if history.writes:

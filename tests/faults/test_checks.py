@@ -5,6 +5,7 @@ import random
 import checks
 import linear
 import pytest
+import report
 import trends
 from history import MS, S, STALL, STORE, Fault, History, Settings
 from workload import bad_output
@@ -81,6 +82,13 @@ NO_REPLY = FIRST + refused(2, 0, 5, "EINDETERMINATE") + fault("cut_at_a_byte", "
 LOST = hold(1, 0, 5) + [(9000, "lost worker1.1 PAWL_ELOST_TAKEN")]
 BUSY = hold(2, 60, 2100, 2200, key="k.0.1") + refused(3, 50, 52, "EBUSY", key="k.0.1", wait=0)
 GAVE_UP = refused(1, 0, 3000, "EBUSY", key="k.0.1")
+COUNTED_TWICE = FIRST + [(9, "listed k.0.0 owner1 2 500 1 1")]
+INNER_COUNTED_TWICE = INNER + [(7, "granted worker1.1.inner k.0.0 1 3 0")]
+
+
+def takeover(begin, end):
+    return fault("isolated_replica_takes_over", STORE, begin, end)
+
 
 # name: (the checks that must fail, history)
 CASES = {
@@ -139,9 +147,40 @@ CASES = {
     ),
     "duplicate order": ("fencing", FIRST + [(0, "problem order placed twice")]),
     "re-entry": ("", INNER + [(7, "granted worker1.1.inner k.0.0 1 2 0")]),
-    "re-entry counted twice": ("counts", INNER + [(7, "granted worker1.1.inner k.0.0 1 3 0")]),
+    "re-entry counted twice": ("counts", INNER_COUNTED_TWICE),
     "store lists the holder": ("", FIRST + [(9, "listed k.0.0 owner1 1 500 1 1")]),
-    "store counts twice": ("counts", FIRST + [(9, "listed k.0.0 owner1 2 500 1 1")]),
+    "store counts twice": ("counts", COUNTED_TWICE),
+    "twice with two primaries": ("", COUNTED_TWICE + takeover(-9, 2)),
+    "twice on older data": ("", COUNTED_TWICE + fault("killed_without_fsync", STORE, 1, 2, 2)),
+    "twice after two primaries": ("counts", COUNTED_TWICE + takeover(-9, -1)),
+    "twice before two primaries": ("counts", COUNTED_TWICE + takeover(6, 30)),
+    "twice in a pause": ("counts", COUNTED_TWICE + fault("server_paused", STORE, 1, 2)),
+    "twice in an empty restart": (
+        "counts",
+        COUNTED_TWICE + fault("restarted_empty", STORE, 1, 2, 2),
+    ),
+    "twice, and another acquire had two primaries": (
+        "counts",
+        COUNTED_TWICE + SECOND + takeover(12, 30),
+    ),
+    "twice, and two primaries after the listing": (
+        "counts",
+        SECOND + acquire(1, 0) + [(9, "listed k.0.0 owner1 2 500 1 1")] + takeover(12, 30),
+    ),
+    "three times with two primaries": (
+        "counts",
+        FIRST + [(9, "listed k.0.0 owner1 3 500 1 1")] + takeover(1, 2),
+    ),
+    "re-entry of a double count with two primaries": ("", INNER_COUNTED_TWICE + takeover(1, 2)),
+    "re-entry counted twice before two primaries": ("counts", INNER_COUNTED_TWICE + takeover(8, 9)),
+    "re-entry not counted with two primaries": (
+        "counts",
+        INNER + [(7, "granted worker1.1.inner k.0.0 1 1 0")] + takeover(1, 9),
+    ),
+    "no expiry with two primaries": (
+        "counts",
+        FIRST + [(9, "listed k.0.0 owner1 2 -1 1 1")] + takeover(1, 2),
+    ),
     "store has no expiry": ("counts", FIRST + [(9, "listed k.0.0 owner1 1 -1 1 1")]),
     "store has two holders": ("counts", FIRST + [(9, "listed k.0.0 owner1 1 500 2 1")]),
     "takeover": ("", UNRELEASED + AFTER_EXPIRY + fault("client_killed", "worker1", 50, 60)),
@@ -190,6 +229,13 @@ def test_every_check_has_a_failing_history():
 
 def test_an_unprotected_run_needs_a_double_grant():
     assert failed(FIRST + SECOND, unprotected=True) == {"exclusion"}
+
+
+def test_report_counts_each_excused_double_count_once():
+    lines = COUNTED_TWICE + [(12, "listed k.0.0 owner1 2 500 1 1")] + takeover(1, 2)
+    assert "wrong hold counts: 1, of which 1 with two primaries or older data" in report.lines(
+        history_of(lines), {}
+    )
 
 
 def test_light_faults_do_not_excuse_a_loss():
