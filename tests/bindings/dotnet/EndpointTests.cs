@@ -1,10 +1,14 @@
 using System.Diagnostics;
 using System.Globalization;
+using System.Net.WebSockets;
 using System.Security.Claims;
+using System.Text;
 using System.Text.Json.Nodes;
 using Microsoft.AspNetCore.Builder;
+using Microsoft.AspNetCore.Components;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc;
+using Microsoft.AspNetCore.Routing;
 using Microsoft.AspNetCore.SignalR;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Diagnostics.HealthChecks;
@@ -275,6 +279,62 @@ public sealed class EndpointTests
         await AssertStopsTheHost("no effect on LockedHub.Send", host => host.MapHub<LockedHub>("/hub"));
     }
 
+    [Theory]
+    [InlineData(LockScope.Request)]
+    [InlineData(LockScope.Action)]
+    public async Task ALockOnAnEndpointThatAcceptsConnectionsStopsTheHost(LockScope scope)
+    {
+        var settings = new LockAttribute("k") { Scope = scope };
+        Func<IEndpointRouteBuilder, IEndpointConventionBuilder>[] maps =
+        [
+            routes => routes.MapHub<CounterHub>("/live"),
+            routes => routes.MapConnectionHandler<HubConnectionHandler<CounterHub>>("/live"),
+            routes => routes.MapConnections("/live", _ => { }),
+            routes => routes.MapBlazorHub("/live"),
+        ];
+        foreach (var map in maps)
+        {
+            await AssertRefused("/live", host => map(host).WithLock(settings));
+            await AssertRefused("/a/b/live", host => map(host.MapGroup("/a").WithLock(settings).MapGroup("/b")));
+        }
+        await AssertRefused(
+            "/_blazor", host => host.MapRazorComponents<EmptyComponent>().AddInteractiveServerRenderMode().WithLock(settings));
+
+        static async Task AssertRefused(string route, Action<WebApplication> map)
+        {
+            var error = await Assert.ThrowsAsync<InvalidOperationException>(() => WebApp.StartAsync(
+                services => services.AddPawl(NewMemoryUrl()).AddRazorComponents().AddInteractiveServerComponents(), map));
+            Assert.Contains($"WithLock cannot protect '{route}'", error.Message);
+            Assert.Contains("RunAndHoldAsync", error.Message);
+        }
+    }
+
+    [Fact]
+    public async Task AHubBesideLockedEndpointsCanLockInItsMethods()
+    {
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(NewMemoryUrl()).AddSignalR(),
+            host =>
+            {
+                var group = host.MapGroup("/group");
+                group.MapHub<CounterHub>("/hub");
+                group.MapPost("/negotiate", () => "done").WithLock("k");
+            });
+        Assert.Equal((200, "done"), await app.PostAsync("/group/negotiate"));
+
+        using var timeout = new CancellationTokenSource(Long);
+        using var socket = new ClientWebSocket();
+        await socket.ConnectAsync(new($"ws://{app.Client.BaseAddress!.Authority}/group/hub"), app.Client, timeout.Token);
+        async Task<string> ExchangeAsync(string json)
+        {
+            var reply = new byte[1000];
+            await socket.SendAsync(Encoding.UTF8.GetBytes(json + '\x1e'), WebSocketMessageType.Text, true, timeout.Token);
+            return Encoding.UTF8.GetString(reply, 0, (await socket.ReceiveAsync(reply, timeout.Token)).Count);
+        }
+        await ExchangeAsync("""{"protocol":"json","version":1}""");
+        Assert.Contains("\"result\":1", await ExchangeAsync("""{"type":1,"invocationId":"1","target":"Count","arguments":[]}"""));
+    }
+
     [Fact]
     public Task ATokenThatALossCannotCancelStopsTheHost() =>
         AssertStopsTheHost("'bundle'", host => host.MapPost("/", ([AsParameters] Bundle bundle) => "").WithLock("k"));
@@ -341,6 +401,17 @@ public sealed class LockedHub : Hub
     [Lock("k")]
     public void Send() { }
 }
+
+public sealed class CounterHub(IScopedLocks locks) : Hub
+{
+    public Task<int> Count()
+    {
+        locks.BindToScope();
+        return locks.RunAndHoldAsync("k", _ => Task.FromResult(1));
+    }
+}
+
+public sealed class EmptyComponent : ComponentBase;
 
 public sealed class IteratorController : ControllerBase
 {
