@@ -16,10 +16,6 @@
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 
-/* The diagnosis warns if two clocks differ by more than this. It equals MAX_CLOCK_LEAD_US in
- * switchover_rules.lua, above which a planned failover needs the whole recovery period. */
-#define PAWLI_MAX_CLOCK_SKEW_MS 1000
-
 /* These implement list, diagnose and init of struct pawli_backend. */
 int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan);
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report);

@@ -15,6 +15,7 @@
 #include "backend/redis/admin/admin.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/node/barrier.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/protocol/script_texts.h"

@@ -12,9 +12,14 @@
 #define PAWLI_STALE_TOKEN 99 /* Redlock: the proposed token is too low */
 #define PAWLI_QUEUED 100     /* the request is in the wait queue */
 
-#define PAWLI_TOKEN_MAX INT64_C(9007199254740991) /* 2^53 - 1 */
-#define PAWLI_RUN_ID_SIZE 41                      /* a server's run_id, including the NUL */
+/* 2^53 - 1, the largest integer that Lua can increment exactly. */
+#define PAWLI_TOKEN_MAX INT64_C(9007199254740991)
+#define PAWLI_RUN_ID_SIZE 41 /* a server's run_id, including the NUL */
 #define PAWLI_DAY_US INT64_C(86400000000)
+#define PAWLI_PTTL_NO_KEY (-2) /* the PTTL of a key that does not exist */
+
+/* How many keys a lock has. lua/lib/arguments.lua lists them. */
+#define PAWLI_KEYS_PER_LOCK 5
 
 /* TTL of a lock that was handed off, until its new holder confirms the grant. */
 #define PAWLI_PROVISIONAL_MS INT64_C(1500)
@@ -35,7 +40,11 @@
 /* Waiter states in a heartbeat reply. */
 #define PAWLI_WAITER_QUEUED (-1)
 #define PAWLI_WAITER_ABSENT 0
-/* In a heartbeat reply: the server does not see the caller's subscription. */
+
+/* The position in a reply of acquire.lua or heartbeat.lua: whether the caller's waiter is next. */
+#define PAWLI_POSITION_FIRST 1
+#define PAWLI_POSITION_NOT_FIRST 0
+/* Another position in a heartbeat reply: the server does not see the caller's subscription. */
 #define PAWLI_NOT_SUBSCRIBED (-1)
 
 /* Why a recovery period started. */
@@ -45,6 +54,10 @@
  * in different slots. Their hash tags are numbers below PAWLI_MARKER_TAGS. */
 #define PAWLI_MARKER_COPIES 8
 #define PAWLI_MARKER_TAGS 1000
+
+/* If a new primary's clock is ahead of the old primary's by more than this, a planned failover
+ * needs the whole recovery period. The diagnosis warns if two clocks differ by more. */
+#define PAWLI_MAX_CLOCK_SKEW_MS 1000
 
 /* Replies of lua/switchover.lua. */
 #define PAWLI_SWITCHOVER_IMPOSSIBLE 0

@@ -1,5 +1,5 @@
 /* The wire format of each operation. The top of each script in lua/ names its KEYS and ARGV, and
- * lists its replies. */
+ * lists its replies. lua/lib/arguments.lua has the layouts that several scripts share. */
 #include "backend/redis/protocol/operations.h"
 
 #include <stdbool.h>
@@ -195,7 +195,7 @@ static void begin_with_lock_keys(struct call *call, size_t n_args)
 {
     const struct pawli_request *req = call->req;
     size_t n_locks = batch_has_one_lock(req) ? 1 : req->call.batch_size;
-    size_t n_keys = req->routing.lock_key_only ? 1 : 5 * n_locks;
+    size_t n_keys = req->routing.lock_key_only ? 1 : PAWLI_KEYS_PER_LOCK * n_locks;
 
     begin_script(call, n_keys + (req->recovery != NULL), n_args + req->call.batch_size - 1);
     for (size_t i = 0; i < n_locks; i++, req = pawli_request_next_in_batch(req)) {
@@ -265,7 +265,8 @@ static void put_hold(struct pawli_command *cmd, const struct pawli_hold_args *ho
 
 /* Encodes a release without a script: HDEL of the lock's two fields, then EXISTS on its wait queue.
  * In the opposite order, a waiter could join between the two commands, and the client would not
- * know that it must hand the lock to that waiter.
+ * know that it must hand the lock to that waiter. release.lua has the same HDEL as a shortcut, and
+ * must change with this.
  * model: release/plain */
 static void put_plain_release(struct pawli_command *cmd, const struct pawli_request *req)
 {
@@ -456,7 +457,7 @@ enum element {
     PTTL, /* as from PTTL: -1 without an expiry, -2 without a key */
     LIFETIME,
     TICKET,
-    POSITION, /* 1 if this client's waiter is first; an array if the client polls */
+    POSITION, /* whether this client's waiter is first; an array if the client polls */
     FOREIGN,  /* the PTTL of a key that is not a pawl lock; otherwise absent */
     RECOVERY_MS,
     NUMBER, /* only for an error message */
@@ -467,7 +468,6 @@ enum element {
 #define OP(name) (1u << PAWLI_OP_##name)
 #define ANY_OP (~0u)
 #define FIRST_ELEMENT 2
-#define PTTL_NO_KEY (-2)
 
 /* The array replies that scripts may send. For each operation and result code, the table lists the
  * elements after the code and the server time. Any other array is a protocol error. */
@@ -552,7 +552,7 @@ static bool read_position(struct pawli_reply *out, const redisReply *item)
         return false;
     out->is_first = int_at(item, 0) == 0;
     out->position.is_known = true;
-    out->position.n_ahead = MIN(int_at(item, 0), INT16_MAX) + (out->ttl_ms != PTTL_NO_KEY);
+    out->position.n_ahead = MIN(int_at(item, 0), INT16_MAX) + (out->ttl_ms != PAWLI_PTTL_NO_KEY);
     out->position.held_ms = MIN(int_at(item, 1), INT32_MAX);
     return true;
 }
@@ -582,7 +582,7 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
     case TTL:
     case PTTL:
         out->ttl_ms = number;
-        return number >= (element == TTL ? 0 : PTTL_NO_KEY);
+        return number >= (element == TTL ? 0 : PAWLI_PTTL_NO_KEY);
     case LIFETIME:
         out->hard_deadline_ms = MIN(number, PAWLI_TOKEN_MAX / 1000);
         return number >= 0;
@@ -590,7 +590,7 @@ static bool read_element(struct pawli_reply *out, enum element element, const re
         out->ticket = (uint64_t)number;
         return number > 0;
     case POSITION:
-        out->is_first = number == 1;
+        out->is_first = number == PAWLI_POSITION_FIRST;
         out->is_unsubscribed = number == PAWLI_NOT_SUBSCRIBED;
         return true;
     case FOREIGN:

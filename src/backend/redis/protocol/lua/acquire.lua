@@ -4,31 +4,45 @@
 --
 -- A call is a batch of one or more requests. Each request has one argument, its encoded hold (see
 -- lib/hold.lua), and five keys: the lock, queue, heartbeats, tombstones and token counter. If all
--- requests name the same lock, the keys may be sent only once.
+-- requests name the same lock, the keys may be sent only once. A client with a recovery period adds
+-- one last key, the recovery marker. lib/arguments.lua defines the positions.
 --
--- Each request gets one of these replies. The replies of several requests form an array.
---   token    granted with the full lease, and the token is also the server time
---   -ticket  queued behind other waiters, with this score
+-- Each request gets one of these replies. The replies of several requests form an array. The two
+-- most common replies are a single integer, which is cheaper, and its sign tells them apart.
+--   token    positive: granted with the full lease, and the token is also the server time
+--   -ticket  negative: queued behind other waiters, with this score
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: not reported)}
---   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, 1 if first in the queue,
+--   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, POSITION_FIRST or POSITION_NOT_FIRST,
 --    ttl_ms again if the key is not a pawl lock}
---            A waiter that polls gets the result of describe_position instead of 0 or 1.
+--            ttl_ms is the result of next_expiry_ms, and can be negative like that of PTTL.
+--            A waiter that polls gets the result of describe_position as its position.
 --   {PAWL_ENOTHELD, now_us}   the hold id was canceled
 --   {PAWL_ENOTREADY, ...}     see check_recovery
 --   {PAWL_EMODE, now_us, the holders' mode, their limit}
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
-local n_requests = #ARGV - 1
-local keys_per_request = #KEYS < 10 and 0 or 5
-local marker = #KEYS % 5 == 1 and KEYS[#KEYS]
--- The values that all requests share come as one NUL-separated argument, which Redis handles faster
--- than five short ones.
-local settings, not_after_us, min_token, old_ticket, latency_us = struct.unpack('sssss', ARGV[1])
+--
+-- Arguments are strings. Here and in the other scripts, "x + 0" converts one to a number.
+local n_requests = #ARGV - N_SHARED_ARGS
+-- The distance in KEYS from one request's keys to those of the next. If KEYS is too short for two
+-- locks, all requests use the same keys, and the distance is 0.
+local key_stride = #KEYS < 2 * KEYS_PER_LOCK and 0 or KEYS_PER_LOCK
+-- A key that is left over after the locks' keys is the recovery marker. Otherwise marker is false.
+local marker = #KEYS % KEYS_PER_LOCK == 1 and KEYS[#KEYS]
+-- All requests share these values:
+--   settings      those of the recovery period (see lib/recovery.lua), or ''
+--   not_after_us  the deadline by which the call must reach the server
+--   min_token     the lowest fencing token that the client expects, or '0'
+--   old_ticket    the former score of a waiter that rejoins the queue, or '0'
+--   latency_us    the client's round-trip time if its network is slow, or '0'
+local settings, not_after_us, min_token, old_ticket, latency_us =
+  struct.unpack(ACQUIRE_FORMAT, ARGV[1])
 
 --@import server_time
 local now_us, now_text = server_time()
+-- If the whole call is refused, this is the reply that each request gets.
 local refusal
 -- Reject a request that arrives after its deadline. The client may have given up, and would never
--- release the lock.
+-- release the lock. Both times have the same number of digits, so they can be compared as strings.
 -- model: exactly_once/late
 if now_text > not_after_us then
   refusal = {PAWL_EDEADLINE, now_us}
@@ -44,19 +58,23 @@ local replies = {}
 -- later requests in the same write, it stores their replies in replies.
 local function acquire(index)
   if refusal then return refusal end
-  local first_key, entry = keys_per_request * (index - 1) + 1, ARGV[index + 1]
-  local lock, queue = KEYS[first_key], KEYS[first_key + 1]
-  local tombstones, counter = KEYS[first_key + 3], KEYS[first_key + 4]
+  local first_key, entry = key_stride * (index - 1) + LOCK_KEY, ARGV[index + N_SHARED_ARGS]
+  local lock, queue = KEYS[first_key], KEYS[first_key + QUEUE_OFFSET]
+  local tombstones, counter = KEYS[first_key + TOMBSTONES_OFFSET], KEYS[first_key + COUNTER_OFFSET]
+  -- subscriber names the client if the request may join the wait queue, and is '' if not.
   local _, mode, subscriber, _, count_field, grant_field, terms, ttl_ms =
-    struct.unpack('ssssssss', entry)
+    struct.unpack(HOLD_UP_TO_TTL, entry)
 
   -- The common case: nobody holds the lock or waits for it.
-  local n_keys = redis.call('EXISTS', lock, queue, tombstones)
-  if n_keys == 0 and mode == EXCLUSIVE_MODE then
+  local n_existing_keys = redis.call('EXISTS', lock, queue, tombstones)
+  if n_existing_keys == 0 and mode == EXCLUSIVE_MODE then
+    -- The grant of an exclusive lock is repeated below, after the full rules, and both copies must
+    -- change together. A shared function would add a definition and a call to this common case.
     --@import take_tokens, create_plain_record
     local token, err = take_tokens(counter, 1, min_token, now_us, now_text)
     err = err or create_plain_record(lock, count_field, grant_field, terms, token, ttl_ms, now_text)
     if err then return {PAWL_ESERVER, now_us, err} end
+    -- The single integer stands for both the token and the time, so it requires them to be equal.
     return token == now_text and now_us or {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
   end
 
@@ -65,39 +83,49 @@ local function acquire(index)
   local ticket = now_us + index - 1
 
   -- The fast paths under contention: if the lock is held and others already wait, join the queue
-  -- with as few commands as possible.
+  -- with as few commands as possible. Each path checks that the lock and the queue exist, so a
+  -- count of two keys proves that there are no tombstones. A waiter with an old ticket or a latency
+  -- needs a heartbeat record, and one that polls needs its position, so they take the full path.
+  -- The fast paths must give the same results as the full rules, and change together with them.
   local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
-  local may_join = n_keys == 2 and subscriber ~= '' and old_ticket == '0' and latency_us == '0' and
-                   not polls
-  if may_join and mode ~= SEMAPHORE_MODE then
+  local may_join_quickly = n_existing_keys == 2 and subscriber ~= '' and old_ticket == '0' and
+                           latency_us == '0' and not polls
+  if may_join_quickly and mode ~= SEMAPHORE_MODE then
+    -- A writer or a reader joins the queue if another owner holds the lock exclusively.
     --@import is_held_by_another, enqueue_behind_others
     local score = index == 1 and now_text or string.format(INTEGER, ticket)
     if is_held_by_another(lock, count_field) and enqueue_behind_others(queue, 1, score, entry) then
       return -ticket
     end
-  elseif may_join then
+  elseif may_join_quickly then
+    -- A request for a full semaphore joins the queue together with the batch's later requests for
+    -- that semaphore. enqueue_for_permits returns how many have joined, which can be 0.
     --@import requests_from, enqueue_for_permits
-    local indexes, entries = requests_from(index, KEYS, keys_per_request, ARGV)
+    local indexes, entries = requests_from(index, KEYS, key_stride, ARGV)
     for i = 1, enqueue_for_permits(lock, queue, entries, ticket, now_us) do
       replies[indexes[i]] = -(ticket + i - 1)
     end
     if replies[index] then return replies[index] end
   end
 
-  -- No fast path applies, so read the lock record and apply all rules.
+  -- No fast path applies, so read the lock record and apply all rules. A change to these rules must
+  -- also be made in the fast paths above.
   --@import new_context, parse_hold, new_record, has_room, find_holder
-  local keys = {unpack(KEYS, first_key, first_key + 4)}
+  local keys = {unpack(KEYS, first_key, first_key + LAST_KEY_OFFSET)}
+  -- The 0 means that no notification goes into a reply: grants to waiters are always published.
   local context = new_context(keys, subscriber, 0, min_token, now_us, now_text)
   local hold = parse_hold(entry)
   local record, err = new_record(lock, now_us), nil
-  if n_keys > 0 then
+  if n_existing_keys > 0 then
     --@import open_record
     record, err = open_record(lock, now_us)
   end
   if not record then return {PAWL_ESERVER, now_us, err} end
   if record.error then return {record.error, now_us} end
-  local has_other_keys = n_keys > math.min(record.size, 1)
-  if has_other_keys then
+  -- A held lock accounts for one of the existing keys. If open_record has just deleted an expired
+  -- lock, this can be true without a queue or tombstones, which only costs a few commands.
+  local has_queue_or_tombstones = n_existing_keys > math.min(record.size, 1)
+  if has_queue_or_tombstones then
     --@import has_tombstone, check_queue
     local canceled, tombstone_err = has_tombstone(tombstones, hold.id)
     if tombstone_err then return {PAWL_ESERVER, now_us, tombstone_err} end
@@ -108,12 +136,13 @@ local function acquire(index)
   end
 
   -- If the lock has room, serve the queue first, so that this request overtakes no waiter. If this
-  -- request is a retry, its own earlier queue entry may get the grant here.
-  local is_first = has_room(record)
-  if is_first and has_other_keys then
+  -- request is a retry, its own earlier queue entry may get the grant here. Afterwards,
+  -- may_be_granted means that the lock had room and that no waiter is ahead of this request.
+  local may_be_granted = has_room(record)
+  if may_be_granted and has_queue_or_tombstones then
     --@import serve_queue, read_record
     -- model: release/serve-first
-    is_first = serve_queue(context, record) == NO_WAITER
+    may_be_granted = serve_queue(context, record) == NO_WAITER
     record = read_record(lock, now_us)
   end
 
@@ -124,13 +153,19 @@ local function acquire(index)
   end
   local holder = find_holder(record, hold.owner)
   if holder and not holder.revoked then
+    -- The owner already has the lock, so this is a re-entry or a retry. An earlier attempt of this
+    -- request may have left an entry in the queue.
     --@import reenter
-    if has_other_keys then redis.pcall('ZREM', queue, entry) end
+    if has_queue_or_tombstones then redis.pcall('ZREM', queue, entry) end
     return reenter(record, holder, hold, now_us)
   end
+  -- A holder that is found here was revoked. Its owner can neither re-enter the lock nor get a new
+  -- grant until that holder is gone.
   --@import admits
-  local is_granted = is_first and not holder and admits(record, hold)
+  local is_granted = may_be_granted and not holder and admits(record, hold)
   if is_granted and mode == EXCLUSIVE_MODE then
+    -- This repeats the grant of the common case above, which is written out there for speed. Both
+    -- copies must change together.
     --@import take_tokens, create_plain_record
     local token
     token, err = take_tokens(counter, 1, min_token, now_us, now_text)
@@ -138,28 +173,35 @@ local function acquire(index)
     if err then return {PAWL_ESERVER, now_us, err} end
     return token == now_text and now_us or {PAWL_OK, now_us, token + 0, 1, ttl_ms + 0, 0}
   elseif is_granted then
+    -- Grant a read lock or a permit, also to those later requests that can share the write.
     --@import requests_from, grant_newcomers
-    local indexes, entries = requests_from(index, KEYS, keys_per_request, ARGV)
-    local granted = grant_newcomers(context, record, hold, entries, has_other_keys and tombstones)
-    for i = 1, #granted do replies[indexes[i]] = granted[i] end
+    local indexes, entries = requests_from(index, KEYS, key_stride, ARGV)
+    local grant_replies =
+      grant_newcomers(context, record, hold, entries, has_queue_or_tombstones and tombstones)
+    for i = 1, #grant_replies do replies[indexes[i]] = grant_replies[i] end
     return replies[index]
   end
 
+  -- The request cannot have the lock now. Refuse it if it does not want to wait, or else queue it.
   --@import next_expiry_ms, enqueue
-  local expiry_ms = next_expiry_ms(record)
-  local foreign_ttl_ms = record.foreign and expiry_ms or nil
-  if subscriber == '' then return {PAWL_EBUSY, now_us, expiry_ms, ticket, 0, foreign_ttl_ms} end
+  local lock_ttl_ms = next_expiry_ms(record)
+  local foreign_ttl_ms = record.foreign and lock_ttl_ms or nil
+  if subscriber == '' then
+    return {PAWL_EBUSY, now_us, lock_ttl_ms, ticket, POSITION_NOT_FIRST, foreign_ttl_ms}
+  end
   local was_empty, failure
+  -- enqueue chooses the score itself, so its result replaces the ticket from above.
   ticket, was_empty, failure = enqueue(context, entry, old_ticket + 0, latency_us + 0)
   if failure then return failure end
-  local position = was_empty and 1 or 0
+  local position = was_empty and POSITION_FIRST or POSITION_NOT_FIRST
   if polls then
     --@import describe_position
     position = describe_position(queue, ticket, record)
   end
-  return {QUEUED, now_us, expiry_ms, ticket, position, foreign_ttl_ms}
+  return {QUEUED, now_us, lock_ttl_ms, ticket, position, foreign_ttl_ms}
 end
 
 if n_requests == 1 then return acquire(1) end
+-- Skip a request that was already handled together with an earlier one.
 for i = 1, n_requests do replies[i] = replies[i] or acquire(i) end
 return replies

@@ -10,6 +10,8 @@
 local prefix, slot_tag = ARGV[1], ARGV[2]
 local other_slots_to_try, n_acks = tonumber(ARGV[3]), tonumber(ARGV[4])
 
+-- Builds the reply from INFO replication. In descending order, the replica offset at index n_acks
+-- is the highest that n_acks replicas have reached.
 local function describe_replication(info)
   local offsets = {}
   for offset in string.gmatch(info, 'state=online,offset=(%d+)') do
@@ -21,6 +23,7 @@ local function describe_replication(info)
           own_offset and offsets[n_acks] or -1}
 end
 
+-- The reply of DEL: a number if this node accepts the key, or else a table with the error.
 local reply
 for attempt = 0, other_slots_to_try do
   local key = prefix .. 'pawl:w:{' .. (attempt == 0 and slot_tag or attempt) .. '}'

@@ -7,7 +7,7 @@
 --   {PAWL_ENOTHELD, now_us}   no holder has the token
 --   {PAWL_EINVAL, now_us}     another library's lock requires immediate and allow_foreign
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
-local lock, marker = KEYS[1], KEYS[6]
+local lock, marker = KEYS[LOCK_KEY], KEYS[MARKER_KEY]
 -- token selects the holder with that fencing token, or all holders if it is '0'.
 local settings, token, immediate, allow_foreign = ARGV[1], ARGV[2], ARGV[3] == '1', ARGV[4] == '1'
 
@@ -18,11 +18,13 @@ local record, err = open_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
 if record.error then return {record.error, now_us} end
 if record.size == 0 then return {PAWL_ENOTLOCKED, now_us} end
-local recovering = marker and check_recovery(marker, settings, now_us)
+-- refusal is set if the server may not grant locks, because of a recovery period or an error.
+local refusal = marker and check_recovery(marker, settings, now_us)
 
 local code = PAWL_ENOTHELD
 if record.foreign and token == '0' then
   if not (immediate and allow_foreign) then return {PAWL_EINVAL, now_us} end
+  -- A foreign key counts as one holder, so removing any holder deletes the whole key.
   code, err = PAWL_OK, remove_holder(record, {})
 end
 for _, holder in ipairs((list_holders(record))) do
@@ -31,7 +33,7 @@ for _, holder in ipairs((list_holders(record))) do
     -- During a recovery period, a removed holder would restore its lock at its next renewal, so
     -- revoke it instead. A holder without holds has released already, and remains only for its
     -- minimum hold time. Nobody is working under it, so it can always be removed.
-    if immediate and not recovering or holder.holds == '' then
+    if immediate and not refusal or holder.holds == '' then
       err = remove_holder(record, holder)
     else
       err = save_holder(record, holder)
@@ -39,5 +41,6 @@ for _, holder in ipairs((list_holders(record))) do
   end
 end
 if err then return {PAWL_ESERVER, now_us, err} end
-if not recovering then serve_queue(new_context(KEYS, '', 0, '0', now_us, now_text), record) end
+-- The operator's client has no waiters to notify, and sends no minimum token.
+if not refusal then serve_queue(new_context(KEYS, '', 0, '0', now_us, now_text), record) end
 return {code, now_us}

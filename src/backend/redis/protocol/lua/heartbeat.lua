@@ -4,36 +4,40 @@
 --
 -- Replies:
 --   {PAWL_OK, now_us, ttl_ms, position, handoff notification,
---    then for each waiter: WAITER_QUEUED, WAITER_ABSENT or {token, ttl_ms}}
+--    then for each waiter: WAITER_QUEUED, WAITER_ABSENT or, if it is granted, {token, ttl_ms}}
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
--- position is 1 if the client must send its next heartbeat after ttl_ms, normally because its
--- waiter is next when the lock expires, and otherwise 0. It is NOT_SUBSCRIBED if the server does
--- not see the client's subscription. A client that polls gets the result of describe_position
--- instead.
+-- position is one of these:
+--   POSITION_FIRST      the client must send its next heartbeat after ttl_ms, normally because its
+--                       waiter is next when the lock expires
+--   NOT_SUBSCRIBED      the server does not see the client's subscription
+--   an array            the result of describe_position, for a client that polls
+--   POSITION_NOT_FIRST  otherwise
 local lock, queue, _, _, _, marker = unpack(KEYS)
 -- successor_id is '', or the hold id of a waiter that was notified that it is next. By naming it,
 -- the client shows that it is running, so a handoff may give that waiter the full lease at once.
-local settings, subscriber, min_token, latency_us, successor_id = struct.unpack('sssss', ARGV[1])
-local entries = {unpack(ARGV, 2)}
+local settings, subscriber, min_token, latency_us, successor_id =
+  struct.unpack(HEARTBEAT_FORMAT, ARGV[1])
+local entries = {unpack(ARGV, FIRST_HOLD_ARG)}
 
 --@import server_time, new_context, parse_hold, open_record, find_holder, next_expiry_ms
 --@import has_room, has_hold, check_queue, record_heartbeat, maintain_queue, is_next
 local now_us, now_text = server_time()
 if marker then
   --@import check_recovery
-  local recovering, start_us = check_recovery(marker, settings, now_us)
-  if start_us then
+  local refusal, recovery_start_us = check_recovery(marker, settings, now_us)
+  if recovery_start_us then
     -- The server is recovering. An old primary may have granted the lock to these waiters, and its
     -- messages may still arrive. Remove the waiters, so that they start again with new hold ids and
     -- ignore those messages.
-    local reply = {PAWL_OK, now_us, NO_KEY, 0, ''}
+    local reply = {PAWL_OK, now_us, PTTL_NO_KEY, POSITION_NOT_FIRST, ''}
     for _, entry in ipairs(entries) do
       redis.pcall('ZREM', queue, entry)
       table.insert(reply, WAITER_ABSENT)
     end
     return reply
   end
-  if recovering then return recovering end
+  -- A refusal without a recovery period is an error.
+  if refusal then return refusal end
 end
 
 local context = new_context(KEYS, subscriber, 1, min_token, now_us, now_text)
@@ -42,6 +46,7 @@ local record, err = open_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
 if record.error then return {record.error, now_us} end
 
+-- The result of serve_queue, or nil if there is no queue or the lock has no room.
 local outcome
 if redis.call('EXISTS', queue) == 1 then
   local failure = check_queue(queue, now_us)
@@ -57,7 +62,7 @@ if redis.call('EXISTS', queue) == 1 then
 end
 
 local states, notification = {}, context.notifications[1]
-local first_queued, has_dropped_waiter
+local first_queued_entry, has_dropped_waiter
 -- model: handoff/heartbeat
 for i, entry in ipairs(entries) do
   local waiter = parse_hold(entry)
@@ -69,13 +74,14 @@ for i, entry in ipairs(entries) do
     local ttl_ms, renew_err = renew_holder(record, holder, waiter.lease_ms + 0)
     if renew_err then return {PAWL_ESERVER, now_us, renew_err} end
     states[i] = {holder.token + 0, ttl_ms}
+    -- The state reports this grant, so drop a notification that starts with the same hold id.
     if string.match(notification or '', '^%x+') == waiter.id then notification = nil end
   elseif holder and not holder.revoked then
     -- The waiter's owner has got the lock through another request. Remove the waiter from the
     -- queue, so that its client repeats the acquire, which re-enters the lock.
     redis.call('ZREM', queue, entry)
   elseif redis.call('ZSCORE', queue, entry) then
-    states[i], first_queued = WAITER_QUEUED, first_queued or entry
+    states[i], first_queued_entry = WAITER_QUEUED, first_queued_entry or entry
     if waiter.id == successor_id then
       --@import record_successor
       record_successor(context, successor_id)
@@ -85,17 +91,19 @@ for i, entry in ipairs(entries) do
   end
 end
 
+-- If serve_queue has left work undone, a ttl_ms of 0 with POSITION_FIRST requests the next
+-- heartbeat at once.
 local ttl_ms = outcome == UNFINISHED and 0 or next_expiry_ms(record)
 local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
 local position
 if has_dropped_waiter and not polls and redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] == 0 then
   position = NOT_SUBSCRIBED
 elseif outcome == UNFINISHED then
-  position = 1
-elseif polls and first_queued then
+  position = POSITION_FIRST
+elseif polls and first_queued_entry then
   --@import describe_position
-  position = describe_position(queue, redis.call('ZSCORE', queue, first_queued), record)
+  position = describe_position(queue, redis.call('ZSCORE', queue, first_queued_entry), record)
 else
-  position = is_next(context) and 1 or 0
+  position = is_next(context) and POSITION_FIRST or POSITION_NOT_FIRST
 end
 return {PAWL_OK, now_us, ttl_ms, position, notification or '', unpack(states)}

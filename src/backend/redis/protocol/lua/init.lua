@@ -1,22 +1,23 @@
 -- Ends the recovery period of a new deployment, and raises one token counter. Idempotent.
 --
 -- Replies: {PAWL_OK, now_us}, or those of check_recovery if the server seems to have lost data
-local counter, marker = KEYS[5], KEYS[6]
+local counter, marker = KEYS[COUNTER_KEY], KEYS[MARKER_KEY]
 local settings, token_offset, force = ARGV[1], ARGV[2], ARGV[3] == '1'
 
 --@import server_time, check_recovery, raise_counter
 local now_us = server_time()
-local recovering, start_us, amend_marker, _
+local refusal, recovery_start_us, amend_marker, _
 if marker then
-  recovering, start_us, _, _, amend_marker = check_recovery(marker, settings, now_us)
-  if recovering and not start_us then return recovering end
-  if recovering and not force then
+  refusal, recovery_start_us, _, _, amend_marker = check_recovery(marker, settings, now_us)
+  -- A refusal without a recovery period is an error. Below, a refusal means a running recovery.
+  if refusal and not recovery_start_us then return refusal end
+  if refusal and not force then
     -- Only a new server may skip the recovery. Its marker is missing, but so is that of a server
     -- after FLUSHALL or SWAPDB, or one that was promoted before it had received the marker.
     local info = redis.call('INFO', 'all')
-    if recovering[4] ~= RECOVERY_NO_MARKER or string.find(info, 'cmdstat_flush') or
+    if refusal[REFUSAL_CAUSE] ~= RECOVERY_NO_MARKER or string.find(info, 'cmdstat_flush') or
        string.find(info, 'cmdstat_swapdb') or string.find(info, 'second_repl_offset:%d') then
-      return recovering
+      return refusal
     end
   end
 end
@@ -26,5 +27,6 @@ if token_offset + MAX_TOKEN_LEAD > now_us then
   local _, err = raise_counter(counter, token_offset, now_us)
   if err then return {PAWL_ESERVER, now_us, err} end
 end
-local err = recovering and amend_marker({wait = 0})
+-- A wait of 0 ends the recovery.
+local err = refusal and amend_marker({wait = 0})
 return err and {PAWL_ESERVER, now_us, err} or {PAWL_OK, now_us}

@@ -68,6 +68,7 @@ if redis.call('TYPE', lock).ok == 'string' then
   return {PAWL_OK, now_us, 'string', EXCLUSIVE_MODE, 1, 1, holders, n_waiters, waiters}
 end
 -- Only sample another library's hash: reading a large one would block the server.
+-- The second element of the reply has the field names and their values, alternating.
 local fields = redis.call('HSCAN', lock, '0', 'COUNT', max_listed)[2]
 for i = 1, #fields, 2 do
   if fields[i] ~= 'mode' and #holders < max_listed then
@@ -79,5 +80,6 @@ end
 -- write mode, because the writer may also be listed as a reader.
 local redisson_mode = redis.call('HGET', lock, 'mode')
 return {PAWL_OK, now_us, 'hash', redisson_mode == 'read' and SHARED_MODE or EXCLUSIVE_MODE,
+        -- The limit (0: none), and the number of holders, which excludes the field "mode".
         redisson_mode and 0 or 1, redisson_mode and redis.call('HLEN', lock) - 1 or 1, holders,
         n_waiters, waiters}

@@ -10,6 +10,7 @@ local key, marker = KEYS[1], ARGV[1]
 --@import server_time
 local now_us = server_time()
 local failure
+-- Remembers the first command whose reply is an error.
 local function check(command, reply)
   if not failure and type(reply) == 'table' and reply.err then
     failure = {PAWL_ESERVER, now_us, reply.err, command}

@@ -17,17 +17,20 @@ local settings, hold_text, not_after_us, token, holds, age_ms = unpack(ARGV)
 --@import open_record, find_holder, list_holders, remove_holder, has_room, new_holder, add_hold
 --@import update_handles, renew_holder, is_lossless_reclaim
 local now_us = server_time()
-local recovering, start_us, end_us, reclaims_from_us, amend_marker =
+local refusal, start_us, end_us, reclaims_from_us, amend_marker =
   check_recovery(marker, settings, now_us)
+-- start_us is set only during a recovery period. A refusal without it is an error.
+--
 -- Refuse reclaims at the very start of a recovery (the failover margin). Other clients may still be
 -- using the old primary, which could grant them this lock.
 -- model: failover/reclaim
-if recovering and not (start_us and now_us >= reclaims_from_us) then return recovering end
+if refusal and not (start_us and now_us >= reclaims_from_us) then return refusal end
+-- Without a refusal, the recovery is over. not_after_us is the end of the caller's lease.
 -- model: recovery/reclaim
-if not recovering or now_us > not_after_us + 0 then return {PAWL_EDEADLINE, now_us} end
+if not refusal or now_us > not_after_us + 0 then return {PAWL_EDEADLINE, now_us} end
 
 -- Collect the holds that were not released meanwhile. If any of them is exclusive, the lock is
--- restored as exclusive.
+-- restored as exclusive. mode stays nil if all of them were released.
 local hold, live_holds, mode = parse_hold(hold_text), {}, nil
 for id, hold_mode in string.gmatch(holds, '(%x+):(%d):') do
   if not has_tombstone(tombstones, id) then
@@ -49,30 +52,31 @@ end
 -- Find the caller's own stored holder, and the outdated holders that this reclaim must remove. A
 -- conflicting holder with a newer token wins, and the reclaim fails.
 local can_share = mode ~= EXCLUSIVE_MODE and mode == record.mode and hold.limit == record.limit
-local own, stale = nil, {}
-for _, other in ipairs(can_share and {find_holder(record, hold.owner)} or list_holders(record)) do
-  local is_own = other.owner == hold.owner and other.token == token
-  if is_own and other.revoked then return {PAWL_ELOST_REVOKED, now_us} end
+local own_holder, stale_holders = nil, {}
+for _, stored in ipairs(can_share and {find_holder(record, hold.owner)} or list_holders(record)) do
+  local is_own = stored.owner == hold.owner and stored.token == token
+  if is_own and stored.revoked then return {PAWL_ELOST_REVOKED, now_us} end
   -- A writer that releases its exclusive hold keeps its shared ones, and readers with newer tokens
   -- can join it. If its reclaim still listed the exclusive hold, it now conflicts with those
   -- readers. It is alive, however, so a reader's reclaim must not remove it as outdated.
-  local is_protected = mode == SHARED_MODE and record.mode == EXCLUSIVE_MODE and is_reclaimed(other)
-  local is_newer = other.token - token >= 0
+  local is_protected = mode == SHARED_MODE and record.mode == EXCLUSIVE_MODE and
+                       is_reclaimed(stored)
+  local is_newer = stored.token - token >= 0
   if not is_own and (is_protected or is_newer) then return {PAWL_ENOTHELD, now_us} end
-  if is_own and other.holds ~= '' then own = other end
+  if is_own and stored.holds ~= '' then own_holder = stored end
   -- The server may have lost a release, so a holder that it stored before the data loss can list
   -- holds that have ended. Remove such a holder even if it has the caller's owner. Its live holds
   -- stay safe until their clients reclaim them, because a recovering server grants no new locks.
-  if not (is_own and is_reclaimed(other)) then table.insert(stale, other) end
+  if not (is_own and is_reclaimed(stored)) then table.insert(stale_holders, stored) end
 end
 -- The caller has a valid permit, so if the semaphore is full without it, one of the stored holders
 -- is stale. The script cannot tell which, and removes any that has not reclaimed yet. If that one
 -- is live, it reclaims later in the same way.
-if can_share and not own and #stale == 0 and not has_room(record) then
-  for _, other in ipairs((list_holders(record))) do
-    stale[1] = stale[1] or not is_reclaimed(other) and other or nil
+if can_share and not own_holder and #stale_holders == 0 and not has_room(record) then
+  for _, stored in ipairs((list_holders(record))) do
+    stale_holders[1] = stale_holders[1] or not is_reclaimed(stored) and stored or nil
   end
-  if #stale == 0 then return {PAWL_ENOTHELD, now_us} end
+  if #stale_holders == 0 then return {PAWL_ENOTHELD, now_us} end
 end
 
 -- At maxmemory, Redis lets a script add data only after it has made another write. Deleting a field
@@ -82,24 +86,29 @@ if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
 -- A missing marker can mean a new deployment, whose recovery pawl init may skip. This reclaim shows
 -- that there was a holder, so record a data loss.
 local marker_fields = {cause = RECOVERY_DATA_LOSS}
-if not is_lossless_reclaim(stale, own, holds, record.now_ms + hold.lease_ms) then
+if not is_lossless_reclaim(stale_holders, own_holder, holds, record.now_ms + hold.lease_ms) then
+  -- Without a witness, switchover.lua cannot end this recovery early.
   marker_fields.witness = ''
 end
 err = amend_marker(marker_fields)
 if err then return {PAWL_ESERVER, now_us, err} end
 _, err = raise_counter(counter, token, now_us)
-for _, other in ipairs(stale) do err = err or remove_holder(record, other) end
+for _, stored in ipairs(stale_holders) do err = err or remove_holder(record, stored) end
 if err then return {PAWL_ESERVER, now_us, err} end
 
-local holder = own
-if not (own and is_reclaimed(own)) then
+-- A holder's first reclaim in this recovery builds it anew. A later one only adds holds to it.
+local holder = own_holder
+if not (own_holder and is_reclaimed(own_holder)) then
   holder = new_holder(hold, token, string.format(INTEGER, record.now_ms - age_ms))
-  if own then holder.granted_ms, holder.max_lifetime_ms = own.granted_ms, own.max_lifetime_ms end
+  if own_holder then
+    holder.granted_ms, holder.max_lifetime_ms = own_holder.granted_ms, own_holder.max_lifetime_ms
+  end
 end
 if record.size == 0 or mode == EXCLUSIVE_MODE then record.mode, record.limit = mode, hold.limit end
-for _, each in ipairs(live_holds) do add_hold(holder, each.id, each.mode) end
+for _, live_hold in ipairs(live_holds) do add_hold(holder, live_hold.id, live_hold.mode) end
 update_handles(holder, holds)
 local ttl_ms, renew_err = renew_holder(record, holder, hold.lease_ms + 0)
+-- Remember this reclaim for the whole length of the recovery, counted from now.
 local until_us = now_us + end_us - start_us
 err = renew_err or write_tombstone(tombstones, reclaimed_prefix .. token, until_us, now_us)
 return err and {PAWL_ESERVER, now_us, err} or {PAWL_OK, now_us, ttl_ms}

@@ -13,14 +13,17 @@ local now_us = server_time()
 local replication = read_info('replication')
 local replid, err = parse_primary_replid(replication)
 if err then return {PAWL_ESERVER, now_us, err} end
-local epoch, location = string.match(settings, '^%d+ %d+ (%S+) %d+ ?(.*)')
+local epoch, location = string.match(settings, SETTINGS_EPOCH_AND_LOCATION_PATTERN)
 local marker, copies = load_marker(key, location, replication)
+-- marker.replid is false if there is no marker.
 if not (marker.replid or uses_locks) then return {PAWL_OK, now_us} end
 
+-- location is set only in a cluster, where the epoch comes from the node and not from the client.
 if location ~= '' then epoch = parse_current_epoch(read_cluster('INFO')) end
 local is_current = marker.replid == replid and marker.epoch == epoch and marker.wait == 0
 for _, copy in ipairs(copies) do is_current = is_current and copy.replid == replid end
 if is_current then return {PAWL_OK, now_us} end
 
+-- Replace the first number of the settings, the client's period, with that of the marker.
 if not uses_locks then settings = string.gsub(settings, '^%d+', marker.period) end
 return check_recovery(key, settings, now_us) or {PAWL_OK, now_us}

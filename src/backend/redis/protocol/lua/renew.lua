@@ -15,7 +15,7 @@
 --   {PAWL_ENOTREADY, ...}   see check_recovery; the client then reclaims each lock
 --   {PAWL_ESERVER, now_us, message}
 local locks, args = KEYS, ARGV
-local settings, not_after_us, n_locks = args[1], args[2], #args - 2
+local settings, not_after_us, n_locks = args[1], args[2], #args - N_RENEW_SHARED_ARGS
 local marker = locks[n_locks + 1]
 
 --@import server_time
@@ -24,29 +24,34 @@ local now_ms = math.floor(now_us / 1000)
 -- model: recovery/renew
 if marker then
   --@import check_recovery
-  local recovering = check_recovery(marker, settings, now_us)
-  if recovering then return recovering end
+  local refusal = check_recovery(marker, settings, now_us)
+  if refusal then return refusal end
 end
 
 local reply, is_in_time = {PAWL_OK, now_us}, now_us <= not_after_us + 0
 local expiry_by_lease = {}
 for i = 1, n_locks do
   local lock = locks[i]
-  local plain_field, expected, lease_ms = struct.unpack('sss', args[i + 2])
+  local plain_field, expected, lease_ms =
+    struct.unpack(RENEWAL_UP_TO_LEASE, args[i + N_RENEW_SHARED_ARGS])
   -- The fast path: a plain record (one exclusive hold) is renewed with the lease that it already
   -- has. Every earlier expiry was an earlier time plus the same lease, so PEXPIREAT cannot shorten
   -- the lock, and the TTL need not be read.
   -- model: lease/renew, watchdog/script, release/renew
-  local grant = is_in_time and plain_field ~= '' and redis.pcall('HGET', lock, plain_field)
+  local grant_value = is_in_time and plain_field ~= '' and redis.pcall('HGET', lock, plain_field)
   local expiry_ms = expiry_by_lease[lease_ms] or string.format(INTEGER, now_ms + lease_ms)
   expiry_by_lease[lease_ms] = expiry_ms
-  local is_renewed = grant and not grant.err and string.find(grant, expected, 1, true) and
+  -- grant_value is the field's value or a table with the server's error. It is false if the field
+  -- is missing, or if the fast path is not allowed.
+  local is_renewed = grant_value and not grant_value.err and
+                     string.find(grant_value, expected, 1, true) and
                      redis.pcall('PEXPIREAT', lock, expiry_ms) == 1
 
   if not is_renewed then
+    -- The slow path finds the holder in the record. The token is the first number in expected.
     --@import open_record, find_holder, update_handles, renew_holder
     local token = string.match(expected, '%d+')
-    local _, _, _, owner, holds = struct.unpack('sssss', args[i + 2])
+    local _, _, _, owner, holds = struct.unpack(RENEWAL_FORMAT, args[i + N_RENEW_SHARED_ARGS])
     local code, ttl_ms = PAWL_ELOST_TAKEN, 0
     local record, err = open_record(lock, now_us)
     -- Match the owner as well as the token. After a data loss and a backward clock step, another

@@ -9,7 +9,7 @@
 -- Replies:
 --   SWITCHOVER_PROVEN       the recovery has ended, with this proof or an earlier one
 --   SWITCHOVER_IMPOSSIBLE   the recovery has ended in another way, or nothing can end it early
---   the run id of the old primary, while the proof is missing
+--   a string                the run id of the old primary, while the proof is missing
 local key, location, witness_info = KEYS[1], ARGV[1], ARGV[2]
 
 --@import server_time, parse_primary_replid, load_marker, save_marker, proves_switchover
@@ -21,9 +21,11 @@ local marker, copies = load_marker(key, location, replication)
 if not marker or marker.replid ~= replid or marker.witness == '' then
   return SWITCHOVER_IMPOSSIBLE
 end
+-- A wait of 0 means that the recovery is over. A start of 0 shows that this script has ended it.
 if marker.wait == 0 then return marker.start == 0 and SWITCHOVER_PROVEN or SWITCHOVER_IMPOSSIBLE end
 if now_us >= marker.start + marker.wait * 1000 then return SWITCHOVER_IMPOSSIBLE end
 
+-- cluster is false outside a cluster. has_finished_migrations explains its fields.
 local cluster = location ~= '' and {nodes = redis.call('CLUSTER', 'NODES')}
 for _, copy in ipairs(cluster and copies or {}) do
   cluster.migrations = cluster.migrations or redis.call('HGET', copy.key, 'migrations')

@@ -9,7 +9,7 @@
 --   VOTE_REPLACE  releases a hold, and stores another hold of the same owner in its place
 --
 -- Replies:
---   now_us   a free lock was granted with this token and the full lease
+--   now_us   a single integer: a free lock was granted with this token and the full lease
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: unlimited)}
 --   {PAWL_EBUSY, now_us, the holder's token or 0, its owner or '', ttl_ms if the key is not a pawl lock}
 --   {STALE_TOKEN, now_us, the counter}
@@ -22,33 +22,36 @@ local settings, hold_text, not_after_us, token, action_text, sibling_id, holds =
 --@import server_time, parse_hold, check_recovery, create_plain_record, raise_counter
 local now_us, now_text = server_time()
 local hold, action = parse_hold(hold_text), action_text + 0
-local needs_hold = action == VOTE_RENEW or action == VOTE_REPLACE
+-- These two actions only change a hold that this node already has. The others can add one.
+local requires_hold = action == VOTE_RENEW or action == VOTE_REPLACE
 
-if not needs_hold then
+if not requires_hold then
   if now_us > not_after_us + 0 then return {PAWL_EDEADLINE, now_us} end
   if marker then
-    local recovering, start_us = check_recovery(marker, settings, now_us)
-    if recovering and not (start_us and action == VOTE_RESTORE) then return recovering end
+    local refusal, recovery_start_us = check_recovery(marker, settings, now_us)
+    -- recovery_start_us is set only during a recovery period, which refuses all but a restore.
+    if refusal and not (recovery_start_us and action == VOTE_RESTORE) then return refusal end
     -- A restore shows that locks existed before this node lost its data. Record that, so that pawl
     -- init does not mistake the node for a new one.
-    if recovering then redis.pcall('HSET', marker, 'cause', RECOVERY_DATA_LOSS) end
+    if refusal then redis.pcall('HSET', marker, 'cause', RECOVERY_DATA_LOSS) end
   end
   if action == VOTE_CONTEND then redis.pcall('SET', contended, '1', 'PX', CONTENDED_MS) end
 end
 
-if needs_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
+-- Without any of these keys, the lock is free, and only the token check below remains.
+if requires_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
   --@import open_record, find_holder, list_holders, remove_holder, has_tombstone, remove_hold
   --@import update_handles, reenter
   local record, err = open_record(lock, now_us)
   if not record then return {PAWL_ESERVER, now_us, err} end
   local holder = record.mode == EXCLUSIVE_MODE and find_holder(record, hold.owner)
   local same_token = holder and holder.token == token
-  local is_held = holder and has_hold(holder, hold.id)
+  local has_callers_hold = holder and has_hold(holder, hold.id)
 
   -- Confirm the lock only if this node has the caller's hold id, not just its token. An owner can
   -- hold the lock in several processes with one token. If the node has only another process's hold,
   -- that process can free the lock here at any time.
-  if same_token and is_held then
+  if same_token and has_callers_hold then
     if action == VOTE_REPLACE then
       remove_hold(holder, hold.id)
       add_hold(holder, sibling_id, EXCLUSIVE_MODE)
@@ -58,28 +61,35 @@ if needs_hold or redis.call('EXISTS', lock, tombstones, contended) > 0 then
     update_handles(holder, holds)
     return confirm_holder(record, holder, hold.lease_ms + 0, now_us)
   end
-  if needs_hold or has_tombstone(tombstones, hold.id) then return {PAWL_ENOTHELD, now_us} end
+  if requires_hold or has_tombstone(tombstones, hold.id) then return {PAWL_ENOTHELD, now_us} end
 
-  if action == VOTE_RESTORE and is_held and count_holds(holder) == 1 then
+  if action == VOTE_RESTORE and has_callers_hold and count_holds(holder) == 1 then
     -- A re-entry found this node free and was granted its proposed token here, while the majority
     -- kept the old token. Replace the record, so that all nodes agree.
     err = remove_holder(record, holder)
     if err then return {PAWL_ESERVER, now_us, err} end
-  elseif holder and not (holder.revoked or is_held) and (same_token or action ~= VOTE_RESTORE) then
+  elseif holder and not (holder.revoked or has_callers_hold) and
+         (same_token or action ~= VOTE_RESTORE) then
+    -- The owner has the lock through another hold. A restore may join only a holder with its token.
     return reenter(record, holder, hold, now_us)
   elseif record.size > 0 or action == VOTE_YIELD and redis.call('EXISTS', contended) == 1 then
-    local other = list_holders(record)[1]
+    local blocking_holder = list_holders(record)[1]
     local code = record.error or PAWL_EBUSY
-    if other and other.holds ~= '' then return {code, now_us, other.token + 0, other.owner} end
+    -- A holder without holds has released the lock, and only stays for its minimum hold time.
+    if blocking_holder and blocking_holder.holds ~= '' then
+      return {code, now_us, blocking_holder.token + 0, blocking_holder.owner}
+    end
     return {code, now_us, 0, '', record.foreign and record.ttl_ms or nil}
   end
 end
 
 -- Accept a new token only if it is above this node's counter. Any two majorities share a node, so
 -- this makes the tokens of successive grants increase.
-local last, err = raise_counter(counter, token, now_us)
-if not last then return {PAWL_ESERVER, now_us, err} end
-if last >= token + 0 and action ~= VOTE_RESTORE then return {STALE_TOKEN, now_us, last} end
-local _, _, _, _, count_field, grant_field, terms, ttl_ms = struct.unpack('ssssssss', hold_text)
+local old_counter, err = raise_counter(counter, token, now_us)
+if not old_counter then return {PAWL_ESERVER, now_us, err} end
+if old_counter >= token + 0 and action ~= VOTE_RESTORE then
+  return {STALE_TOKEN, now_us, old_counter}
+end
+local _, _, _, _, count_field, grant_field, terms, ttl_ms = struct.unpack(HOLD_UP_TO_TTL, hold_text)
 err = create_plain_record(lock, count_field, grant_field, terms, token, ttl_ms, now_text)
 return err and {PAWL_ESERVER, now_us, err} or now_us

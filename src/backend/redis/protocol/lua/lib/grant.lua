@@ -5,6 +5,7 @@
 
 -- Returns whether the lock can take another holder: it is free, shared, or has a free permit.
 local function has_room(record)
+  -- Only a semaphore has a limit above 0, so an exclusive lock that is held has no room.
   return record.size == 0 or record.mode == SHARED_MODE or record.size < record.limit + 0
 end
 
@@ -28,6 +29,7 @@ end
 -- entries has the encoded holds of first and of the later requests for the same lock. tombstones is
 -- the key with the canceled hold ids, or false if the caller knows that there are none.
 local function gather_newcomers(record, first, entries, tombstones)
+  -- planned is the record as it would be after the grants to first and the candidates so far.
   local candidates, planned = {}, after_grant(record, first)
   for i = 2, #entries do
     local hold = parse_hold(entries[i])
@@ -58,11 +60,13 @@ local function grant_in_group(context, record, holds)
   holds[1].token = first_token
   for i = 2, #holds do holds[i].token = format_integer(first_token + (i - 1)) end
   record.mode, record.limit = holds[1].mode, holds[1].limit
+  -- The grant time is stored in ms, so drop the last three digits of the time in microseconds.
   return add_to_group(record, holds, string.sub(context.now_text, 1, -4))
 end
 
 -- Grants a read lock or a permit to the hold first, and in the same write to as many of the batch's
--- later requests (entries) as possible. Returns one acquire.lua reply for each grant.
+-- later requests (entries) as possible. Returns one acquire.lua reply for each grant, or after an
+-- error only the reply to first.
 local function grant_newcomers(context, record, first, entries, tombstones)
   local holds, now_us = {first}, context.now_us
   if entries[2] then
@@ -127,6 +131,7 @@ end
 -- Releases the hold with this owner and id. After the owner's last hold, the holder is removed,
 -- unless it must stay until its minimum hold time has passed. Returns a result code of release.lua,
 -- the number of holds that the owner has left, and the server's error, if any.
+-- remove_from_group repeats the simplest case for whole batches, and must change together with it.
 local function release_hold(record, owner, id, min_hold_ms, token)
   local holder = find_holder(record, owner)
   if not (holder and remove_hold(holder, id)) then
@@ -138,6 +143,7 @@ local function release_hold(record, owner, id, min_hold_ms, token)
     return PAWL_ENOTHELD, holder and count_holds(holder) or 0
   end
   holder.min_hold_ms = math.max(holder.min_hold_ms, min_hold_ms)
+  -- stay_ms is what is left of the minimum hold time, which counts from the grant.
   local stay_ms = holder.min_hold_ms - math.max(record.now_ms - holder.granted_ms, 0)
   if holder.holds == '' and (stay_ms <= 0 or holder.revoked) then
     return PAWL_OK, 0, remove_holder(record, holder)
@@ -145,13 +151,14 @@ local function release_hold(record, owner, id, min_hold_ms, token)
 
   --@import save_in_group
   if holder.holds == '' then
+    -- The last hold is released, but the holder stays until its minimum hold time has passed.
     holder.expires_ms, holder.max_lifetime_ms = record.now_ms + stay_ms, '0'
     holder.lease_ms, holder.longest_lease_ms = stay_ms, stay_ms
     return PAWL_OK, 0, save_in_group(record, holder)
   end
   -- A writer that has only shared holds left becomes a reader.
-  local writes = string.find(holder.holds, ':' .. EXCLUSIVE_MODE .. ':')
-  if record.mode == EXCLUSIVE_MODE and not writes then record.mode = SHARED_MODE end
+  local has_exclusive_hold = string.find(holder.holds, ':' .. EXCLUSIVE_MODE .. ':')
+  if record.mode == EXCLUSIVE_MODE and not has_exclusive_hold then record.mode = SHARED_MODE end
   return PAWL_STILL_HELD, count_holds(holder), save_in_group(record, holder)
 end
 
@@ -160,6 +167,7 @@ end
 -- or nil if the bulk path (remove_from_group) has released that hold.
 local function release_holds(lock, entries, min_hold_ms, token, now_us)
   local record, err = open_record(lock, now_us)
+  -- Only a group has swept_ms.
   local is_group = record and record.swept_ms
   local removed = is_group and min_hold_ms == 0 and remove_from_group(record, entries)
   local results = {}

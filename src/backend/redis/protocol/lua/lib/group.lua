@@ -11,6 +11,7 @@
 -- the "next sweep" time, so until then a script reads only the holder that it needs.
 
 local FIELD_HEADER = '@t'
+-- Captures the mode, the limit, and the times of the last and the next sweep.
 local HEADER_PATTERN = '^m([012]) (%d+) (%d+) (%d+) ' .. FORMAT_VERSION .. '$'
 
 local HOLDER_PREFIX = '@o '
@@ -41,11 +42,14 @@ local function parse_holder(field, text)
   local token, granted_ms, lifetime_ms, expires_ms, lease_ms, longest_ms, min_hold_ms, revoked,
     holds, info = string.match(text or '', HOLDER_PATTERN)
   if not token then return nil end
+  -- In both kinds of field name, the owner follows the first space.
   local owner = string.sub(field, string.find(field, ' ', 1, true) + 1)
   return {owner = owner, token = token, granted_ms = granted_ms, max_lifetime_ms = lifetime_ms,
           holder_info = info, holds = holds, expires_ms = expires_ms + 0, lease_ms = lease_ms + 0,
           longest_lease_ms = longest_ms + 0, min_hold_ms = min_hold_ms + 0,
           revoked = revoked == '1', field = field,
+          -- A holder without holds is a released one. save_in_group builds the same field name,
+          -- and both must change together.
           count_field = holds == '' and owner .. ':' .. token or owner}
 end
 
@@ -55,6 +59,7 @@ end
 
 -- Returns the holder with this owner and token if it stays for its minimum hold time, or nil.
 local function find_released_holder(record, owner, token)
+  -- Only a group has swept_ms, and only a group can store a released holder.
   if not record.swept_ms then return nil end
   local field = released_field(owner, token)
   return parse_holder(field, redis.call('HGET', record.lock, field))
@@ -79,7 +84,9 @@ local function read_group(record, n_fields)
   local mode, limit, swept_ms, next_sweep_ms =
     string.match(redis.call('HGET', record.lock, FIELD_HEADER) or '', HEADER_PATTERN)
   if not mode then return false end
+  -- The hash has the header, and two fields for each holder.
   record.mode, record.limit, record.size = mode, limit, math.ceil((n_fields - 1) / 2)
+  -- Setting swept_ms also marks the record as a group.
   record.swept_ms, record.next_sweep_ms = swept_ms + 0, next_sweep_ms + 0
   return true
 end
@@ -90,18 +97,20 @@ end
 local function sweep_group(record)
   local lock, now_ms = record.lock, record.now_ms
   local live, expired = list_holders(record)
-  local first_ms, last_ms, repaired = math.huge, 0, {}
+  local first_expiry_ms, last_expiry_ms, repaired = math.huge, 0, {}
   for _, holder in ipairs(live) do
     if holder.expires_ms > now_ms + holder.longest_lease_ms then
       holder.expires_ms = now_ms + holder.longest_lease_ms
       table.insert(repaired, holder)
     end
-    first_ms, last_ms = math.min(first_ms, holder.expires_ms), math.max(last_ms, holder.expires_ms)
+    first_expiry_ms, last_expiry_ms =
+      math.min(first_expiry_ms, holder.expires_ms), math.max(last_expiry_ms, holder.expires_ms)
   end
   local reply = #live == 0 and redis.pcall('DEL', lock) or
-                redis.pcall('PEXPIRE', lock, last_ms - now_ms + 1)
+                redis.pcall('PEXPIRE', lock, last_expiry_ms - now_ms + 1)
   if reply ~= 1 then return reply.err end
-  record.size, record.swept_ms, record.next_sweep_ms = #live, live[1] and now_ms, first_ms
+  -- Without a live holder, swept_ms becomes nil: the record is then a free lock, and not a group.
+  record.size, record.swept_ms, record.next_sweep_ms = #live, live[1] and now_ms, first_expiry_ms
   if #live == 0 then return nil end
   for _, holder in ipairs(expired) do redis.call('HDEL', lock, holder.field, holder.count_field) end
   for _, holder in ipairs(repaired) do
@@ -112,25 +121,32 @@ local function sweep_group(record)
 end
 
 -- Writes n_holders new or changed holders to a group record, and updates its header and TTL. fields
--- lists their hash fields and values. first_ms and last_ms are their earliest and latest expiry,
--- and size is the total number of holders after the write. Returns the server's error, if any.
-local function write_group(record, fields, n_holders, first_ms, last_ms, size)
+-- lists their hash fields and values. first_expiry_ms and last_expiry_ms are their earliest and
+-- latest expiry, and size is the total number of holders after the write. Returns the server's
+-- error, if any.
+local function write_group(record, fields, n_holders, first_expiry_ms, last_expiry_ms, size)
   local lock, now_ms, has_others = record.lock, record.now_ms, size > n_holders
   local old_ttl_ms = record.size > 0 and (record.ttl_ms or redis.call('PTTL', lock)) or 0
-  local key_ttl_ms = has_others and old_ttl_ms or 0
-  local ttl_ms = string.format('%d', math.max(key_ttl_ms, last_ms - now_ms, 1))
+  -- The TTL must still cover the holders that this call does not write. If the key has such holders
+  -- and no TTL (-1), it gets none here.
+  local others_ttl_ms = has_others and old_ttl_ms or 0
+  local ttl_ms = string.format('%d', math.max(others_ttl_ms, last_expiry_ms - now_ms, 1))
   -- Run PEXPIRE before HSET for two reasons. At maxmemory, Redis accepts HSET only after an earlier
   -- write. And a user without PEXPIRE permission must fail before it creates a lock without a TTL.
-  local reply = key_ttl_ms >= 0 and redis.pcall('PEXPIRE', lock, ttl_ms)
+  local reply = others_ttl_ms >= 0 and redis.pcall('PEXPIRE', lock, ttl_ms)
   if type(reply) == 'table' then return reply.err end
 
-  if not has_others then record.swept_ms, record.next_sweep_ms = now_ms, first_ms end
-  record.next_sweep_ms = math.min(record.next_sweep_ms, first_ms)
+  -- A write of all holders counts as a sweep. Setting swept_ms also marks a free or plain record as
+  -- a group.
+  if not has_others then record.swept_ms, record.next_sweep_ms = now_ms, first_expiry_ms end
+  record.next_sweep_ms = math.min(record.next_sweep_ms, first_expiry_ms)
   reply = redis.pcall('HSET', lock, FIELD_HEADER, format_header(record), unpack(fields))
   if type(reply) == 'table' then
+    -- HSET has failed, so undo the PEXPIRE.
     if old_ttl_ms >= 0 then redis.call('PEXPIRE', lock, math.max(old_ttl_ms, 1)) end
     return reply.err
   end
+  -- The key of a free lock did not exist before HSET, so the first PEXPIRE had no effect.
   if record.size == 0 then redis.call('PEXPIRE', lock, ttl_ms) end
   record.size, record.plain, record.ttl_ms = size, nil, nil
   return nil
@@ -141,24 +157,27 @@ end
 local function save_in_group(record, holder)
   local owner, expires_ms = holder.owner, holder.expires_ms
   local field, count_field = HOLDER_PREFIX .. owner, owner
+  -- A holder without holds is a released one. parse_holder builds the same count_field, and both
+  -- must change together.
   if holder.holds == '' then
     field = released_field(owner, holder.token)
     count_field = owner .. ':' .. holder.token
   end
   -- If the holder's field names change, the old fields are deleted after the new ones are written.
   -- Test the HDEL permission first, or a user without it would leave the holder stored twice.
-  local moves = holder.field and holder.field ~= field
-  local reply = moves and redis.pcall('HDEL', record.lock, '')
+  local changes_fields = holder.field and holder.field ~= field
+  local reply = changes_fields and redis.pcall('HDEL', record.lock, '')
   if type(reply) == 'table' then return reply.err end
 
   local _, n_handles = count_holds(holder)
   local fields = {count_field, n_handles == 1 and '1' or n_handles, field, format_holder(holder)}
+  -- A holder without a field is not stored yet, and adds one to the size.
   local size = holder.field and record.size or record.size + 1
   local err = write_group(record, fields, 1, expires_ms, expires_ms, size)
   if err then return err end
   -- Delete the old fields only after writing the new ones. In the other order, the hash could
   -- become empty and disappear, and a cluster node cannot create a key in a migrating slot.
-  if moves then redis.call('HDEL', record.lock, holder.field, holder.count_field) end
+  if changes_fields then redis.call('HDEL', record.lock, holder.field, holder.count_field) end
   holder.field, holder.count_field = field, count_field
   return nil
 end
@@ -166,32 +185,38 @@ end
 -- Stores a new holder for each of these holds, with one write. Each gets the token and the ttl_ms
 -- of its hold. Returns the server's error, if any.
 local function add_to_group(record, holds, granted_ms)
-  local fields, expiry_by_ttl, first_ms, last_ms = {}, {}, math.huge, 0
+  local fields, expiry_by_ttl, first_expiry_ms, last_expiry_ms = {}, {}, math.huge, 0
   for i = 1, #holds do
     local hold = holds[i]
     if not expiry_by_ttl[hold.ttl_ms] then
       local expires_ms = record.now_ms + hold.ttl_ms
       expiry_by_ttl[hold.ttl_ms] = format_integer(expires_ms)
-      first_ms, last_ms = math.min(first_ms, expires_ms), math.max(last_ms, expires_ms)
+      first_expiry_ms, last_expiry_ms =
+        math.min(first_expiry_ms, expires_ms), math.max(last_expiry_ms, expires_ms)
     end
+    -- Each holder adds four items: the name and the value of its count field, and of its holder
+    -- field. The two '0' mean no minimum hold time, and not revoked.
     fields[4 * i - 3], fields[4 * i - 2] = hold.owner, '1'
     fields[4 * i - 1] = HOLDER_PREFIX .. hold.owner
     fields[4 * i] = holder_text(hold.token, granted_ms, hold.max_lifetime_ms,
                                 expiry_by_ttl[hold.ttl_ms], hold.lease_ms, hold.lease_ms, '0', '0',
                                 format_hold(hold.id, hold.mode), hold.holder_info)
   end
-  return write_group(record, fields, #holds, first_ms, last_ms, record.size + #holds)
+  return write_group(record, fields, #holds, first_expiry_ms, last_expiry_ms, record.size + #holds)
 end
 
 -- The bulk path for releases of readers and semaphore holders, with one read and one write. Of the
 -- encoded holds in entries, it releases those that are their owner's only hold, are not revoked,
 -- and have no minimum hold time. Returns the set of their indexes, or nil if it changed nothing.
+-- For these holds, the result must equal that of release_hold, so both must change together.
 local function remove_from_group(record, entries)
   local owners, holder_fields, expected = {}, {}, {}
   for i = 1, #entries do
-    local _, mode, _, _, count_field, grant_field = struct.unpack('ssssss', entries[i])
+    local _, mode, _, _, count_field, grant_field =
+      struct.unpack(HOLD_UP_TO_GRANT_FIELD, entries[i])
     local owner, id = split_fields(count_field, grant_field)
     owners[i], holder_fields[i] = owner, HOLDER_PREFIX .. owner
+    -- The text that a holder has with no minimum hold time, no revocation, and only this hold.
     expected[i] = release_part('0', '0', format_hold(id, mode))
   end
 
@@ -205,6 +230,7 @@ local function remove_from_group(record, entries)
     end
     seen[owners[i]] = true
   end
+  -- fields has two names for each holder. delete_holders returns an error, or nil on success.
   if #fields == 0 or delete_holders(record, #fields / 2, fields) then return nil end
   return removed
 end

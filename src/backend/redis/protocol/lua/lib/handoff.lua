@@ -24,6 +24,11 @@ local MAX_OVERDUE_WAITERS = 128
 -- made no faster than clients can confirm them. See admit_waiters.
 local CROWD_SIZE = 256
 
+-- In the heartbeats key, this prefix and a hold id form the member that records a successor.
+local SUCCESSOR_PREFIX = '@'
+-- Follows the hold id in a notification that grants nothing, and only asks for a heartbeat.
+local NO_TOKEN_SUFFIX = ' 0'
+
 -- The outcomes of serving the wait queue. Only after NO_WAITER may a new request take the lock,
 -- because it would otherwise overtake a waiter.
 local NO_WAITER = 'no waiter'
@@ -32,33 +37,43 @@ local MUST_WAIT = 'must wait'
 local UNFINISHED = 'unfinished'
 
 -- Finds the first live waiter at or after position (a string; '0' is the front of the queue), and
--- removes the dead waiters that it passes. Returns nil, the waiter's queue entry and some of its
--- parsed fields. If there is no waiter to serve now, returns only NO_WAITER, MUST_WAIT or
--- UNFINISHED.
+-- removes the dead waiters that it passes.
+--
+-- If there is no waiter to serve now, the only result is the reason:
+--   NO_WAITER    the queue ends here
+--   MUST_WAIT    the entry has another format version, or is an exclusive waiter that must poll
+--   UNFINISHED   MAX_SKIPPED_WAITERS dead waiters were removed, and more may follow
+-- Otherwise there are eight results: nil for the reason, the waiter's queue entry, and its fields
+-- subscriber, mode, count_field, grant_field, terms and ttl_ms (see hold.lua). With these, hand_off
+-- need not parse the entry again.
 local function live_waiter_at(context, position)
   for _ = 1, MAX_SKIPPED_WAITERS do
     -- Use pcall: a user without ZRANGE permission must still be able to release.
     local entry = redis.pcall('ZRANGE', context.queue, position, position)[1]
     if not entry then return NO_WAITER end
     local ok, version, mode, subscriber, deadline_us, count_field, grant_field, terms, ttl_ms =
-      pcall(struct.unpack, 'ssssssss', entry)
+      pcall(struct.unpack, HOLD_UP_TO_TTL, entry)
     if not ok or version ~= FORMAT_VERSION then return MUST_WAIT end
-    local alive = deadline_us == '0' or context.now_text <= deadline_us
-    if alive and subscriber ~= context.subscriber then
+    -- A waiter whose wait timeout has passed counts as dead. The calling client is known to be
+    -- running, so its own waiters need no further test.
+    local is_alive = deadline_us == '0' or context.now_text <= deadline_us
+    if is_alive and subscriber ~= context.subscriber then
       --@import seen_within
       local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
-      alive = seen_within(context, entry, subscriber, WAITER_TIMEOUT_US, not polls)
+      is_alive = seen_within(context, entry, subscriber, WAITER_TIMEOUT_US, not polls)
       -- A client without Pub/Sub polls, and cannot be notified of a grant. If its waiter wants an
       -- exclusive lock, leave the lock free until that client's next heartbeat takes it. Readers
       -- and semaphore holders are granted anyway, and their heartbeat finds the grant. Otherwise,
       -- if the readers of two polling clients alternated in the queue, each heartbeat would admit
       -- only one reader.
-      if alive and polls and mode == EXCLUSIVE_MODE then return MUST_WAIT end
+      if is_alive and polls and mode == EXCLUSIVE_MODE then return MUST_WAIT end
       -- A client that has lost its subscription is dead. If the ACL denies PUBSUB, the number of
       -- subscribers is nil, and the waiter is assumed to be alive.
-      alive = alive and (polls or redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] ~= 0)
+      is_alive = is_alive and (polls or redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] ~= 0)
     end
-    if alive then return nil, entry, subscriber, mode, count_field, grant_field, terms, ttl_ms end
+    if is_alive then
+      return nil, entry, subscriber, mode, count_field, grant_field, terms, ttl_ms
+    end
     redis.call('ZREM', context.queue, entry)
   end
   return UNFINISHED
@@ -110,9 +125,10 @@ end
 -- gives this waiter the full lease, without a confirmation.
 -- model: handoff/successor
 local function record_successor(context, hold_id)
-  redis.call('ZADD', context.heartbeats, context.now_text, '@' .. hold_id)
+  redis.call('ZADD', context.heartbeats, context.now_text, SUCCESSOR_PREFIX .. hold_id)
 end
 
+-- Returns whether this script is a release whose client has named this waiter as a successor.
 local function is_named_by_release(context, hold_id)
   return string.find(context.successor_ids or '', hold_id, 1, true) ~= nil
 end
@@ -122,9 +138,9 @@ end
 -- heartbeat's record, so that it counts only once.
 local function take_successor(context, hold_id)
   if is_named_by_release(context, hold_id) then return true end
-  local named_us = redis.call('ZSCORE', context.heartbeats, '@' .. hold_id)
+  local named_us = redis.call('ZSCORE', context.heartbeats, SUCCESSOR_PREFIX .. hold_id)
   if not named_us then return false end
-  redis.call('ZREM', context.heartbeats, '@' .. hold_id)
+  redis.call('ZREM', context.heartbeats, SUCCESSOR_PREFIX .. hold_id)
   return math.abs(context.now_us - named_us) <= SUCCESSOR_TIMEOUT_US
 end
 
@@ -133,17 +149,19 @@ end
 -- needs no notification, because that client names it in the release.
 local function invite_successor(context, holder_subscriber)
   local entry = redis.call('ZRANGE', context.queue, '0', '0')[1]
-  local ok, version, mode, subscriber, _, _, grant_field = pcall(struct.unpack, 'ssssss', entry)
+  local ok, version, mode, subscriber, _, _, grant_field =
+    pcall(struct.unpack, HOLD_UP_TO_GRANT_FIELD, entry)
   if not ok or version ~= FORMAT_VERSION or mode ~= EXCLUSIVE_MODE then return end
   if subscriber == holder_subscriber then return end
   --@import notify_waiter
-  notify_waiter(subscriber, context.counter, string.sub(grant_field, 2) .. ' 0')
+  notify_waiter(subscriber, context.counter, string.sub(grant_field, 2) .. NO_TOKEN_SUFFIX)
 end
 
 -- Lists up to n_max live waiters from the front of the queue that can all have the lock now.
 -- Returns the list and the reason why it ends: NO_WAITER, MUST_WAIT or UNFINISHED. If n_max was the
 -- only obstacle, the third result is the first waiter that was left out.
 local function list_admissible_waiters(context, record, n_max)
+  -- planned is the record as it would be after the grants to the waiters that are listed so far.
   local waiters, planned = {}, record
   while has_room(planned) do
     local outcome, entry = live_waiter_at(context, string.format('%d', #waiters))
@@ -168,6 +186,7 @@ local function grant_to_waiters(context, record, entries, holds)
   -- it has made another write. Remove the rest after the grant, so that a failed grant costs only
   -- one waiter its place in the queue.
   if redis.pcall('ZREM', context.queue, entries[1]) ~= 1 then return false end
+  -- grant_in_group returns an error, or nil on success.
   if holds[1] and grant_in_group(context, record, holds) then return false end
   if entries[2] then redis.call('ZREM', context.queue, unpack(entries, 2)) end
   for _, hold in ipairs(holds) do
@@ -184,9 +203,11 @@ end
 -- only a heartbeat makes more grants, and no more than the number of waiters that it asks about. A
 -- script that stops at this limit notifies the next waiter, whose client then sends a heartbeat.
 local function admit_waiters(context, record)
-  local n_left = math.max(CROWD_SIZE - record.size, context.n_heartbeat_entries or 0)
+  local n_grants_left = math.max(CROWD_SIZE - record.size, context.n_heartbeat_entries or 0)
   while true do
-    local waiters, outcome, next_waiter = list_admissible_waiters(context, record, n_left)
+    local waiters, outcome, next_waiter = list_admissible_waiters(context, record, n_grants_left)
+    -- The list entries has the waiters that leave the queue. The list holds has those with a grant.
+    -- holders maps each owner that has the lock, or is about to get it, to its holder or waiter.
     local holders, entries, holds = find_holders(record, waiters), {}, {}
     for i, waiter in ipairs(waiters) do
       local holder = holders[waiter.owner]
@@ -197,18 +218,20 @@ local function admit_waiters(context, record)
       -- client repeats the acquire, which re-enters the lock.
       if not holder then holds[#holds + 1], holders[waiter.owner] = waiter, waiter end
     end
+    -- A rejected write gives NO_WAITER, for the reason that is stated at hand_off.
     if entries[1] and not grant_to_waiters(context, record, entries, holds) then
       return NO_WAITER
     end
+    -- entries is shorter if the loop above has stopped at a waiter whose owner was revoked.
     if #entries < #waiters then return MUST_WAIT end
     if next_waiter then
       --@import notify_waiter
-      notify_waiter(next_waiter.subscriber, context.counter, next_waiter.id .. ' 0')
+      notify_waiter(next_waiter.subscriber, context.counter, next_waiter.id .. NO_TOKEN_SUFFIX)
     end
     -- A waiter whose owner already had the lock has not used the permit that was planned for it. In
     -- that case, loop again to offer the permit to the next waiter.
     if #holds == #waiters or outcome ~= MUST_WAIT then return outcome end
-    n_left = n_left - #waiters
+    n_grants_left = n_grants_left - #waiters
   end
 end
 
@@ -228,18 +251,20 @@ local function hand_off(context)
   -- Remove the waiter before writing the grant: at maxmemory, Redis lets a script add data only
   -- after it has made another write.
   if redis.pcall('ZREM', context.queue, entry) ~= 1 then return NO_WAITER end
-  local hold_id, granted_ms = string.sub(grant_field, 2), ttl_ms
+  local hold_id, granted_ttl_ms = string.sub(grant_field, 2), ttl_ms
   if not take_successor(context, hold_id) then
     --@import provisional_ms
-    granted_ms = provisional_ms(context, subscriber, ttl_ms)
+    granted_ttl_ms = provisional_ms(context, subscriber, ttl_ms)
   end
   -- model: handoff/handoff
   local token = take_tokens(context.counter, 1, context.min_token, context.now_us, context.now_text)
+  -- create_plain_record returns an error, or nil on success.
   if not token or create_plain_record(context.lock, count_field, grant_field, terms, token,
-                                      granted_ms, context.now_text) then
+                                      granted_ttl_ms, context.now_text) then
     return NO_WAITER
   end
-  announce_grant(context, subscriber, hold_id, token, granted_ms == ttl_ms)
+  -- The last argument says whether the grant has the full lease, and needs no confirmation.
+  announce_grant(context, subscriber, hold_id, token, granted_ttl_ms == ttl_ms)
   invite_successor(context, subscriber)
   return MUST_WAIT
 end

@@ -16,10 +16,22 @@ local SEMAPHORE_MODE = '2'
 --   terms                     "<lease ms> <max lifetime ms, 0: none> <version> <holder info>"
 --   ttl_ms                    the lease, or the maximum lifetime if that is shorter
 --   limit, requested_ms       a semaphore's number of permits (otherwise 0); when the wait began
+--
+-- In these formats for struct.unpack, each 's' reads one field. The shorter formats stop after the
+-- named field, for callers that do not need the rest.
+local HOLD_FORMAT = 'ssssssssss'
+local HOLD_UP_TO_LIMIT = 'sssssssss'
+local HOLD_UP_TO_TTL = 'ssssssss'
+local HOLD_UP_TO_GRANT_FIELD = 'ssssss'
+local HOLD_UP_TO_SUBSCRIBER = 'sss'
+local HOLD_SUBSCRIBER_FIELD = 3
+
+-- Captures the lease, the maximum lifetime, and the position at which the holder info starts.
 local TERMS_PATTERN = '(%d+) (%d+) ' .. FORMAT_VERSION .. ' ()'
 
 -- Extracts the owner and the hold id from the field names "<owner>:<hold id>" and "@<hold id>".
 local function split_fields(count_field, grant_field)
+  -- The suffix ":<hold id>" is as long as grant_field.
   return string.sub(count_field, 1, -#grant_field - 1), string.sub(grant_field, 2)
 end
 
@@ -27,7 +39,7 @@ end
 -- text is not in this version's format.
 local function parse_hold(text)
   local ok, version, mode, subscriber, _, count_field, grant_field, terms, ttl_ms, limit,
-    requested_ms = pcall(struct.unpack, 'ssssssssss', text)
+    requested_ms = pcall(struct.unpack, HOLD_FORMAT, text)
   if not ok or version ~= FORMAT_VERSION then return nil end
   local owner, id = split_fields(count_field, grant_field)
   local lease_ms, max_lifetime_ms, info_at = string.match(terms, TERMS_PATTERN)
@@ -53,5 +65,6 @@ end
 -- be read, every id counts as canceled, which is the safe choice.
 local function has_tombstone(tombstones, hold_id)
   local reply = redis.pcall('ZSCORE', tombstones, hold_id)
+  -- reply is false without a tombstone, and otherwise its score or a table with an error.
   return reply ~= false, reply and reply.err
 end

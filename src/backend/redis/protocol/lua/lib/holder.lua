@@ -58,8 +58,8 @@ end
 -- Updates the re-entry count of each hold from holds, a list of "<hold id>:<mode>:<handles> " that
 -- the client has sent. The counts are only shown to operators; no locking rule uses them.
 local function update_handles(holder, holds)
-  for hold, handles in string.gmatch(holds, '(%x+:%d:)(%d+)') do
-    holder.holds = string.gsub(holder.holds, hold .. '%d+', hold .. handles)
+  for id_and_mode, handles in string.gmatch(holds, '(%x+:%d:)(%d+)') do
+    holder.holds = string.gsub(holder.holds, id_and_mode .. '%d+', id_and_mode .. handles)
   end
 end
 

@@ -4,6 +4,7 @@
 -- The hash, and the Lua table marker that it is read into, have the fields below. Times are in
 -- microseconds unless noted.
 --   replid   the replication ID that the data belongs to. A restart or a promotion changes the ID.
+--            In the table, false means that there is no marker.
 --   epoch    on Sentinel, the configuration epoch. It reveals a failover even if the sentinels
 --            choose a former primary that has kept its ID. In a cluster, the latest epoch in which
 --            this node was known to be the primary.
@@ -13,7 +14,8 @@
 --   period   the longest recovery_period, and therefore the longest lease, of recent clients
 --   expires  the time by which all leases granted so far will have ended, in ms
 --   noticed  when a script last noticed a possible data loss
---   start    when the last recovery started, or will start at the latest
+--   start    when the last recovery started, or will start at the latest. It can be NOT_STARTED
+--            (recovery_rules.lua), and is 0 after switchover.lua has ended the recovery.
 --   wait     the length of that recovery, in ms; 0 once it is over
 --   cause    RECOVERY_NO_MARKER or RECOVERY_DATA_LOSS
 --   witness  "<run id> <replication ID>" of the old primary, if it may be able to prove that the
@@ -35,19 +37,25 @@
 --   the tag of the lock's slot, for a node that serves none of the others, and 'asking' if the
 --     request follows an ASK redirect
 --   the marker's name before the tag
+--
+-- Captures the first tags, the two end tags, the lock's tag, ",asking" or '', and the name.
+local LOCATION_PATTERN = '^(%S+) (%S+) ([^ ,]+)(%S*) (.*)'
+-- Captures only the very first tag and the name, for the fast path of check_recovery.
+local LOCATION_FIRST_TAG_PATTERN = '^(%d+)%S* %S+ %S+ (.*)'
 
 -- Returns up to n_max keys under which this cluster node can keep a copy of its recovery marker, as
 -- tables {key, replid, saved}. The keys need not exist yet. The search starts with the hash tags
 -- that the client suggests, because Redis counts each access to another node's slot as an error.
 local function list_copies(location, n_max)
-  local listed_tags, end_tags, lock_tag, asking, stem =
-    string.match(location, '^(%S+) (%S+) ([^ ,]+)(%S*) (.*)')
+  local listed_tags, end_tags, lock_tag, asking, stem = string.match(location, LOCATION_PATTERN)
   -- After ASKING, a slot that is being imported looks like one of this node's own. The source node
   -- may still have its marker in that slot, and MIGRATE fails if a key exists on both nodes. So a
   -- request after ASKING creates a copy only if this node has none, and adds ":importing" to its
   -- name.
   local is_asking = asking ~= ''
   local copies = {}
+  -- Adds the key with this tag to copies, unless the list is full, this node refuses the key's
+  -- slot, or the rule for ASKING above forbids a new copy.
   local function try_tag(tag, suffix)
     if #copies == n_max then return end
     local key = stem .. '{' .. tag .. '}' .. (suffix or '')
@@ -56,6 +64,7 @@ local function list_copies(location, n_max)
     table.insert(copies, {key = key, replid = fields[1], saved = tonumber(fields[2]) or 0})
   end
   for tag in string.gmatch(listed_tags, '%d+') do try_tag(tag) end
+  -- Continue with the numbers after the last listed tag.
   for tag = string.match(listed_tags, '%d+$') + 1, MARKER_TAGS - 1 do
     if #copies == n_max then break end
     try_tag(tag)
@@ -72,6 +81,8 @@ local function leave_marker_slot()
   redis.call('TIME')
 end
 
+-- Reads one copy of the recovery marker, with defaults for missing fields. The indexes below follow
+-- the order of the names in HMGET.
 local function read_marker(key)
   local fields = redis.call('HMGET', key, 'replid', 'epoch', 'process', 'period', 'expires',
                             'start', 'wait', 'cause', 'noticed', 'contact', 'witness',
@@ -127,6 +138,8 @@ end
 -- model: marker/save
 local function save_marker(marker, copies, fields, now_us)
   local is_about_contact = {contact = true, pong = true, earlier_pong = true}
+  -- is_changed is set by any change, and has_new_state only by one outside is_about_contact. The
+  -- first copy is written for every change, and the others only when they lack the latest state.
   local is_changed, has_new_state = false, false
   for field, value in pairs(fields) do
     if value ~= marker[field] then

@@ -15,7 +15,7 @@ local CLOCK_STEP_US = 1000000
 -- Returns the subscriber name of the client that a queue entry belongs to, or nil if the entry is
 -- not in this version's format.
 local function subscriber_of(entry)
-  local ok, version, _, subscriber = pcall(struct.unpack, 'sss', entry)
+  local ok, version, _, subscriber = pcall(struct.unpack, HOLD_UP_TO_SUBSCRIBER, entry)
   return ok and version == FORMAT_VERSION and subscriber or nil
 end
 
@@ -48,6 +48,8 @@ end
 local function seen_within(context, entry, subscriber, window_us, accept_future)
   local age_us = context.now_us - redis.call('ZSCORE', context.queue, entry)
   if age_us <= window_us and (accept_future or age_us >= -window_us) then return true end
+  -- The ticket is not recent, so test the age of the heartbeat. record_heartbeat adds the client's
+  -- latency to that time, so it can be up to MAX_LATENCY_US in the future without a clock step.
   age_us = context.now_us - (redis.call('ZSCORE', context.heartbeats, subscriber) or 0)
   return age_us <= window_us and (accept_future or age_us >= -MAX_LATENCY_US)
 end
@@ -66,11 +68,13 @@ local function sweep_dead_waiters(context)
 end
 
 -- At most once per SWEEP_INTERVAL_MS, renews the queue's TTL and removes the waiters of dead
--- clients. The remaining TTL shows when this was last done.
+-- clients. The remaining TTL shows when this was last done. enqueue_behind_others repeats that
+-- test, and must change together with it.
 local function maintain_queue(context)
   local ttl_ms = redis.call('PTTL', context.queue)
   if ttl_ms > QUEUE_TTL_MS - SWEEP_INTERVAL_MS and ttl_ms <= QUEUE_TTL_MS then return end
   redis.call('PEXPIRE', context.queue, tostring(QUEUE_TTL_MS))
+  -- A queue without a TTL has normally just been created, and needs no sweep.
   if ttl_ms >= 0 then
     --@import sweep_dead_waiters
     sweep_dead_waiters(context)
@@ -80,6 +84,9 @@ end
 -- Adds a waiter to the queue, or keeps its position if it is already there. A waiter that returns
 -- passes its former score as old_ticket to get its place back; others pass 0. Returns the waiter's
 -- ticket (its score) and whether the queue was empty, or nil, nil and an error reply.
+--
+-- enqueue_behind_others repeats the conditions of this function for speed. Both must change
+-- together.
 local function enqueue(context, entry, old_ticket, latency_us)
   -- model: handoff/join
   local queue, now_us = context.queue, context.now_us
@@ -94,14 +101,16 @@ local function enqueue(context, entry, old_ticket, latency_us)
   -- sort before older ones, so give it the last waiter's score plus one instead.
   if n_waiters > 0 and redis.call('ZCOUNT', queue, context.now_text, '+inf') > 0 then
     local last_ticket = redis.call('ZRANGE', queue, '-1', '-1', 'WITHSCORES')[2]
+    -- A waiter that returns keeps its old ticket, unless the clock has stepped back and that ticket
+    -- is not in the future. It may then date from after the step, and would overtake older waiters.
     if old_ticket == 0 or old_ticket <= now_us and last_ticket - now_us > CLOCK_STEP_US then
       ticket = last_ticket + 1
     end
   end
   local score = ticket == now_us and context.now_text or ticket
-  local added = redis.pcall('ZADD', queue, 'NX', score, entry)
-  if type(added) == 'table' then return nil, nil, {PAWL_ESERVER, now_us, added.err} end
-  if added == 0 then ticket = redis.call('ZSCORE', queue, entry) + 0 end
+  local n_added = redis.pcall('ZADD', queue, 'NX', score, entry)
+  if type(n_added) == 'table' then return nil, nil, {PAWL_ESERVER, now_us, n_added.err} end
+  if n_added == 0 then ticket = redis.call('ZSCORE', queue, entry) + 0 end
   -- A waiter counts as alive if its ticket (normally its time of joining) or its client's heartbeat
   -- is recent. Record a heartbeat if the ticket is not enough: when it is not the current time, or
   -- when the client's replies are so slow that its first heartbeat would come too late.
@@ -123,15 +132,19 @@ end
 -- A cheap test for the fast path of acquire. Returns true only if the lock has a plain record (one
 -- exclusive hold) whose owner differs from the one in count_field, so this is no re-entry.
 local function is_held_by_another(lock, count_field)
-  local fields = redis.pcall('HLEN', lock) == 2 and redis.call('HKEYS', lock)
-  local owner = string.sub(count_field, 1, -PLAIN_FIELD_LENGTH)
+  local fields = redis.pcall('HLEN', lock) == N_PLAIN_FIELDS and redis.call('HKEYS', lock)
+  -- Cut off the hold id, which leaves "<owner>:".
+  local owner_prefix = string.sub(count_field, 1, -PLAIN_FIELD_LENGTH)
   return fields and (#fields[1] == PLAIN_FIELD_LENGTH or #fields[2] == PLAIN_FIELD_LENGTH) and
-         not string.find(fields[1] .. fields[2], owner, 1, true)
+         not string.find(fields[1] .. fields[2], owner_prefix, 1, true)
 end
 
 -- The fast path for joining a queue that already has waiters. The arguments from first_ticket on
 -- are n_new pairs of a score, as a string, and a queue entry. Returns whether all were added. If
 -- not, for example because the queue is full or its TTL must be renewed, the caller uses enqueue.
+--
+-- This repeats the conditions of enqueue and maintain_queue with fewer commands: the queue has
+-- room, has no later ticket, and needs no maintenance. They must change together.
 local function enqueue_behind_others(queue, n_new, first_ticket, ...)
   local n_waiters = redis.pcall('ZCARD', queue)
   if n_waiters == 0 or type(n_waiters) == 'table' then return false end
@@ -150,18 +163,20 @@ local function enqueue_for_permits(lock, queue, entries, first_ticket, now_us)
   local waiters = {}
   for i = 1, #entries do
     local _, _, subscriber, _, count_field, grant_field, _, _, limit =
-      struct.unpack('sssssssss', entries[i])
+      struct.unpack(HOLD_UP_TO_LIMIT, entries[i])
     if subscriber == '' or limit ~= record.limit then break end
     waiters[i] = {owner = (split_fields(count_field, grant_field))}
   end
 
-  local holders, n_new, members = find_holders(record, waiters), 0, {}
+  local holders, n_new, scores_and_entries = find_holders(record, waiters), 0, {}
   for i = 1, #waiters do
     if holders[waiters[i].owner] then break end
-    members[2 * i - 1], members[2 * i] = format_integer(first_ticket + i - 1), entries[i]
+    scores_and_entries[2 * i - 1], scores_and_entries[2 * i] =
+      format_integer(first_ticket + i - 1), entries[i]
     n_new = i
   end
-  return n_new > 0 and enqueue_behind_others(queue, n_new, unpack(members)) and n_new or 0
+  return n_new > 0 and enqueue_behind_others(queue, n_new, unpack(scores_and_entries)) and
+         n_new or 0
 end
 
 -- Removes a waiter from the queue. If it was the last one, also deletes the heartbeats key.

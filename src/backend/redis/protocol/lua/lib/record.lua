@@ -14,12 +14,17 @@
 --   error     PAWL_EWRONGTYPE or PAWL_EVERSION, if a foreign key is not another library's lock
 --   ttl_ms    the key's PTTL, for a plain record or a foreign key
 --   swept_ms, next_sweep_ms   only for a group: the last and the next check for expired holders
+-- The table has no field for the form. Instead, plain is set only for a plain record, and swept_ms
+-- only for a group, so "if record.swept_ms" means "if this is a group". A free lock and a foreign
+-- key have neither.
 
 local PLAIN_PREFIX = '@'
--- The length of the field name "@<hold id>". A two-field hash with a field name of this length is
--- taken for a plain record: a group has at least three fields, and other libraries use no such
--- name.
+local N_PLAIN_FIELDS = 2
+-- The length of the field name "@<hold id>", in which the id has PAWLI_ID_LEN digits. A two-field
+-- hash with a field name of this length is taken for a plain record: a group has at least three
+-- fields, and other libraries use no such name.
 local PLAIN_FIELD_LENGTH = 33
+-- Captures the grant time without its last three digits (so in ms), the token, and the terms.
 local PLAIN_GRANT_PATTERN = '^(%d+)%d%d%d (%d+) ' .. TERMS_PATTERN
 -- Extracts the format version, such as "v2", from the value of a lock's "@..." field. It must match
 -- the records of all versions of pawl, so that a version conflict can be reported.
@@ -36,7 +41,7 @@ local function create_plain_record(lock, count_field, grant_field, terms, token,
   -- model: lease/grant
   local grant = now_text .. ' ' .. token .. ' ' .. terms
   local reply = redis.pcall('HSET', lock, count_field, '1', grant_field, grant)
-  if reply == 2 then reply = redis.pcall('PEXPIRE', lock, ttl_ms) end
+  if reply == N_PLAIN_FIELDS then reply = redis.pcall('PEXPIRE', lock, ttl_ms) end
   if reply == 1 then return nil end
   -- A write has failed. Delete the key, so that a user who may run HSET but not PEXPIRE does not
   -- leave a lock that never expires.
@@ -53,14 +58,15 @@ end
 -- Reads a lock whose hash has two fields into record.plain. Returns false if the fields are not
 -- those of pawl's plain record (one exclusive hold).
 local function read_plain(record)
-  local field, grant, count_field, handles = unpack(redis.call('HGETALL', record.lock))
-  if string.sub(field, 1, 1) ~= PLAIN_PREFIX then
-    field, grant, count_field, handles = count_field, handles, field, grant
+  local grant_field, grant, count_field, handles = unpack(redis.call('HGETALL', record.lock))
+  -- HGETALL can return the two fields in either order.
+  if string.sub(grant_field, 1, 1) ~= PLAIN_PREFIX then
+    grant_field, grant, count_field, handles = count_field, handles, grant_field, grant
   end
   local granted_ms, token, lease_text, lifetime_ms, info_at =
     string.match(grant, PLAIN_GRANT_PATTERN)
-  if not token or field == FIELD_HEADER then return false end
-  local owner, id = split_fields(count_field, field)
+  if not token or grant_field == FIELD_HEADER then return false end
+  local owner, id = split_fields(count_field, grant_field)
   local lease_ms, ttl_ms = lease_text + 0, redis.call('PTTL', record.lock)
   record.ttl_ms = ttl_ms
   record.plain = {
@@ -68,7 +74,8 @@ local function read_plain(record)
     max_lifetime_ms = lifetime_ms, holder_info = string.sub(grant, info_at),
     holds = id .. ':' .. EXCLUSIVE_MODE .. ':' .. handles .. ' ',
     expires_ms = record.now_ms + ttl_ms, lease_ms = lease_ms, longest_lease_ms = lease_ms,
-    min_hold_ms = 0, field = field, count_field = count_field, plain_id = id, plain_lease_ms = lease_ms}
+    min_hold_ms = 0, field = grant_field, count_field = count_field, plain_id = id,
+    plain_lease_ms = lease_ms}
   return true
 end
 
@@ -78,6 +85,8 @@ local function check_foreign_hash(lock, n_fields)
   local fields = n_fields <= MAX_FOREIGN_FIELDS and redis.call('HGETALL', lock) or
                  redis.call('HSCAN', lock, '0', 'COUNT', FOREIGN_SAMPLE_FIELDS)[2]
   local mode, header = unpack(redis.call('HMGET', lock, 'mode', FIELD_HEADER))
+  -- First test the mode and the number of fields. The loop then clears is_lock if it finds an "@"
+  -- field, or a value that is not a count.
   local is_lock = not mode and n_fields == 1 or (mode == 'read' or mode == 'write') and n_fields > 1
   local version = string.match(header or '', VERSION_PATTERN)
   for i = 1, #fields, 2 do
@@ -95,9 +104,10 @@ end
 -- Reads a lock without changing it. Returns its record, or nil and the server's error.
 local function read_record(lock, now_us)
   local record, n_fields = new_record(lock, now_us), redis.pcall('HLEN', lock)
+  -- n_fields is a number for a hash or a missing key. Otherwise it is a table with the error.
   if n_fields == 0 then return record end
   record.size = 1
-  if n_fields == 2 and read_plain(record) then return record end
+  if n_fields == N_PLAIN_FIELDS and read_plain(record) then return record end
   if type(n_fields) == 'number' then
     --@import read_group
     if read_group(record, n_fields) then return record end
@@ -116,6 +126,7 @@ end
 -- have passed, or the clock has stepped back since the last check.
 local function is_sweep_due(record)
   local now_ms = record.now_ms
+  -- Only a group has swept_ms, so no other record is ever due.
   return record.swept_ms and (now_ms > record.next_sweep_ms or now_ms < record.swept_ms)
 end
 
@@ -144,6 +155,7 @@ end
 -- remains for its minimum hold time is not returned, so it cannot be renewed or re-entered.
 local function find_holder(record, owner)
   if record.plain then return record.plain.owner == owner and record.plain or nil end
+  -- Only a group has swept_ms. Any other record is free or foreign here, and has no holder to find.
   if not record.swept_ms then return nil end
   local field = HOLDER_PREFIX .. owner
   local text = redis.call('HGET', record.lock, field)
@@ -156,6 +168,7 @@ end
 -- free or have a group record. Returns a table that maps those owners to their holders.
 local function find_holders(record, holds)
   local holders = {}
+  -- There is nothing to read if the record is not a group (no swept_ms), or if the list is empty.
   if not (record.swept_ms and holds[1]) then return holders end
   local fields = {}
   for i = 1, #holds do fields[i] = HOLDER_PREFIX .. holds[i].owner end
@@ -171,6 +184,7 @@ end
 
 -- Reads all holders of a lock. Returns two lists: the live holders, and the expired ones.
 local function list_holders(record)
+  -- A record without swept_ms is not a group. It has one plain holder, or none if plain is nil.
   if not record.swept_ms then return {record.plain}, {} end
   local fields, live, expired = redis.call('HGETALL', record.lock), {}, {}
   for i = 1, #fields, 2 do
@@ -180,10 +194,11 @@ local function list_holders(record)
   return live, expired
 end
 
--- Returns the time in ms until the first holder may expire. As with PTTL, -2 means that the lock is
--- free, and -1 that it has no expiry.
+-- Returns the time in ms until the first holder may expire. As with PTTL, a negative result is not
+-- a time: PTTL_NO_KEY (-2) means that the lock is free, and -1 that it has no expiry.
 local function next_expiry_ms(record)
-  if record.size == 0 then return NO_KEY end
+  if record.size == 0 then return PTTL_NO_KEY end
+  -- A group has no ttl_ms. None of its holders expires before its next sweep.
   return record.ttl_ms or math.max(record.next_sweep_ms - record.now_ms, 0)
 end
 
@@ -191,6 +206,7 @@ end
 -- expiry or the re-entry count has changed. Any other change converts it to the group form. Returns
 -- the server's error, if any.
 local function save_holder(record, holder)
+  -- The pattern matches if the list of holds has just one item, the hold that is already stored.
   if not (record.plain and not holder.revoked and holder.lease_ms == holder.plain_lease_ms and
           string.find(holder.holds, '^' .. holder.plain_id .. '%S+ $')) then
     -- The expiry of a plain record was computed as TIME + PTTL. If the server stalled between those
@@ -208,6 +224,7 @@ local function save_holder(record, holder)
     if reply ~= 1 then return reply.err end
     record.ttl_ms = ttl_ms
   end
+  -- The second result of count_holds is the re-entry count.
   redis.pcall('HSET', record.lock, holder.count_field, (select(2, count_holds(holder))))
   return nil
 end
@@ -219,6 +236,7 @@ local function delete_holders(record, n_holders, fields)
                 redis.pcall('HDEL', record.lock, unpack(fields))
   if type(reply) == 'table' then return reply.err end
   record.size = record.size - n_holders
+  -- Without plain and swept_ms, the table describes a free lock again.
   if record.size == 0 then record.plain, record.ttl_ms, record.swept_ms = nil, nil, nil end
   return nil
 end

@@ -9,12 +9,30 @@
 --   epoch      the sentinels' configuration epoch, or -1
 --   age_ms     the most time that may be deducted from a recovery: see pawli_tenure in request.h
 --   location   only in a cluster: where to find the marker. The last key is then a placeholder.
+--
+-- Captures these five settings. location is '' outside a cluster.
+local SETTINGS_PATTERN = '^(%d+) (%d+) (%S+) (%d+) ?(.*)'
+-- Captures only epoch and location, for refresh.lua.
+local SETTINGS_EPOCH_AND_LOCATION_PATTERN = '^%d+ %d+ (%S+) %d+ ?(.*)'
 
+-- The index of the cause in the refusal {PAWL_ENOTREADY, now_us, remaining ms, cause}.
+local REFUSAL_CAUSE = 4
+
+-- The indexes of the marker's fields in the HMGET of check_recovery.
+local AT_REPLID = 1
+local AT_EPOCH = 2
+local AT_WAIT = 3
+local AT_PERIOD = 4
+local AT_EXPIRES = 5
+local AT_CONTACT = 6
+
+-- Returns a section of INFO, or '' if the server refuses the command.
 local function read_info(section)
   local reply = redis.pcall('INFO', section)
   return type(reply) == 'string' and reply or ''
 end
 
+-- Returns the output of a CLUSTER subcommand, or '' if the server refuses it.
 local function read_cluster(subcommand)
   local reply = redis.pcall('CLUSTER', subcommand)
   return type(reply) == 'string' and reply or ''
@@ -33,6 +51,7 @@ end
 -- has succeeded. Stores the time of a success in marker.contact. Otherwise returns an error
 -- message: the node may have been replaced, and must not grant locks.
 local function check_contact(marker, now_us)
+  -- The fast path of check_recovery repeats this test, and must change together with it.
   if math.abs(now_us - marker.contact) < CONTACT_CHECK_US then return nil end
   local nodes = redis.pcall('CLUSTER', 'NODES')
   if nodes.err then return 'NOPERM recovery_period needs CLUSTER NODES' end
@@ -48,22 +67,26 @@ end
 -- are the refusal to send to the client, the recovery's start and end, and the time from which
 -- holders may reclaim their locks. Otherwise the result is nil, or a reply with contact_err.
 local function describe_recovery(marker, client, contact_err, now_us)
+  -- A wait of 0 means that no recovery is running.
   if marker.wait == 0 then return contact_err and {PAWL_ESERVER, now_us, contact_err} end
   local end_us = marker.start + marker.wait * 1000
-  local reply = {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), marker.cause}
+  local refusal = {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), marker.cause}
   if marker.start == NOT_STARTED then
-    reply = {PAWL_ESERVER, now_us, 'TRYAGAIN Waiting for a majority of primaries; see pawl doctor'}
+    refusal = {PAWL_ESERVER, now_us,
+               'TRYAGAIN Waiting for a majority of primaries; see pawl doctor'}
     end_us = now_us + marker.wait * 1000
   end
   -- A primary that cannot reach the majority (contact_err) may have been replaced. It must not let
   -- holders reclaim their locks, because a reclaim extends a lease.
   local reclaims_from_us = contact_err and NOT_STARTED or marker.start + client.margin_ms * 1000
-  return reply, marker.start, end_us, reclaims_from_us
+  return refusal, marker.start, end_us, reclaims_from_us
 end
 
 -- The slow path of check_recovery: starts, continues or ends a recovery period, and saves the
--- recovery marker. Returns the same values as check_recovery.
+-- recovery marker. Returns the same values as check_recovery, whose fast path repeats the tests
+-- that decide whether anything needs to be done. Both must change together.
 local function update_marker(key, client, replication, now_us)
+  -- The rules below change marker, a copy of stored. save_marker then writes it if the two differ.
   local stored, copies = load_marker(key, client.location, replication)
   local marker = {}
   for field, value in pairs(stored) do marker[field] = value end
@@ -97,27 +120,31 @@ local function update_marker(key, client, replication, now_us)
   local function amend_marker(fields)
     return save_marker(stored, copies, fields, now_us)
   end
-  local reply, start_us, end_us, reclaims_from_us =
+  local refusal, start_us, end_us, reclaims_from_us =
     describe_recovery(marker, client, contact_err, now_us)
-  return reply, start_us, end_us, reclaims_from_us, amend_marker
+  return refusal, start_us, end_us, reclaims_from_us, amend_marker
 end
 
 -- Checks whether the server may grant locks, and starts a recovery period if it may have lost some.
--- Returns nil if it may grant. Otherwise returns the reply for the client: either {PAWL_ESERVER,
--- now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms, cause}.
---
--- During a recovery there are four more results: its start, its earliest end, the time from which
--- holders may reclaim their locks (all in microseconds), and a function that sets fields of the
--- recovery marker and returns any error.
+-- Returns up to five values:
+--   refusal           nil if the server may grant. Otherwise the reply for the client: either
+--                     {PAWL_ESERVER, now_us, message} or {PAWL_ENOTREADY, now_us, remaining ms,
+--                     cause}.
+--   start_us, end_us  the start and the earliest end of the recovery
+--   reclaims_from_us  the time from which holders may reclaim their locks
+--   amend_marker      a function that sets fields of the recovery marker, and returns any error
+-- The three times are set only during a recovery, and amend_marker may be used only then. So
+-- callers test start_us or end_us to tell a recovery from an error.
 local function check_recovery(key, settings, now_us)
-  local period_ms, margin_ms, epoch, age_ms, location =
-    string.match(settings, '^(%d+) (%d+) (%S+) (%d+) ?(.*)')
+  local period_ms, margin_ms, epoch, age_ms, location = string.match(settings, SETTINGS_PATTERN)
   local replication = redis.pcall('INFO', 'replication')
   if replication.err then return {PAWL_ESERVER, now_us, 'NOPERM recovery_period needs INFO'} end
   local replid, err = parse_primary_replid(replication)
   if err then return {PAWL_ESERVER, now_us, err} end
   if location ~= '' then
-    local first_tag, stem = string.match(location, '^(%d+)%S* %S+ %S+ (.*)')
+    -- In a cluster, key is only a placeholder. Replace it with the marker's first copy, and search
+    -- for that copy if this node refuses the slot of the first tag.
+    local first_tag, stem = string.match(location, LOCATION_FIRST_TAG_PATTERN)
     key = stem .. '{' .. first_tag .. '}'
     if type(redis.pcall('EXISTS', key)) == 'table' then
       --@import list_copies
@@ -128,14 +155,16 @@ local function check_recovery(key, settings, now_us)
   end
 
   -- The fast path: the marker shows no failover and no recovery, and already covers this client's
-  -- recovery period, so nothing needs to be written.
+  -- recovery period, so nothing needs to be written. For speed, this repeats tests of
+  -- update_marker, record_period and check_contact, and must change together with them.
   local fields = redis.pcall('HMGET', key, 'replid', 'epoch', 'wait', 'period', 'expires', 'contact')
   if fields.err then return {PAWL_ESERVER, now_us, fields.err} end
   period_ms = period_ms + 0
-  if fields[1] == replid and (epoch == NO_EPOCH or epoch == fields[2]) and fields[3] == '0' and
-     period_ms <= fields[4] + 0 and period_ms <= (fields[5] or 0) - now_us / 1000 then
+  if fields[AT_REPLID] == replid and (epoch == NO_EPOCH or epoch == fields[AT_EPOCH]) and
+     fields[AT_WAIT] == '0' and period_ms <= fields[AT_PERIOD] + 0 and
+     period_ms <= (fields[AT_EXPIRES] or 0) - now_us / 1000 then
     if location == '' then return nil end
-    if math.abs(now_us - (fields[6] or 0)) < CONTACT_CHECK_US then
+    if math.abs(now_us - (fields[AT_CONTACT] or 0)) < CONTACT_CHECK_US then
       leave_marker_slot()
       return nil
     end

@@ -42,6 +42,7 @@ local function parse_primary_replid(replication)
   return string.match(replication, ':(%w*)', offset)
 end
 
+-- Returns how often the server has run a command, from INFO commandstats. command is a Lua pattern.
 local function count_calls(commandstats, command)
   return tonumber(string.match(commandstats, 'cmdstat_' .. command .. ':calls=(%d+)')) or 0
 end
@@ -61,34 +62,37 @@ end
 -- and flushes, or nil if the server does not report them. texts has the INFO sections replication,
 -- server and commandstats. In a cluster, texts.cluster is the output of CLUSTER INFO.
 local function parse_history(texts)
-  local stats, cluster = texts.commandstats, texts.cluster
+  local commandstats, cluster_info = texts.commandstats, texts.cluster
   local run_id, uptime_s = string.match(texts.server, 'run_id:(%w+).-uptime_in_seconds:(%d+)')
-  if not run_id or stats == '' or cluster == '' then return nil end
+  -- cluster_info is nil outside a cluster, and '' if the server has refused the command.
+  if not run_id or commandstats == '' or cluster_info == '' then return nil end
 
   -- An automatic cluster failover does not appear in the command statistics. Detect it by the vote
   -- requests that this node has sent as a candidate.
-  local role_changes = tonumber(string.match(cluster or '', 'auth%-req_sent:(%d+)')) or 0
+  local role_changes = tonumber(string.match(cluster_info or '', 'auth%-req_sent:(%d+)')) or 0
   for _, command in ipairs({'replicaof', 'slaveof', 'failover', 'cluster|failover'}) do
-    role_changes = role_changes + count_calls(stats, command)
+    role_changes = role_changes + count_calls(commandstats, command)
   end
-  local n_shards, epoch = string.match(cluster or '', 'cluster_size:(%d+).-cluster_my_epoch:(%d+)')
+  local n_shards, epoch =
+    string.match(cluster_info or '', 'cluster_size:(%d+).-cluster_my_epoch:(%d+)')
   return {
     process = run_id .. ' ' .. role_changes,
     uptime_ms = math.max(uptime_s - 1, 0) * 1000, -- Redis may have rounded it up
     role_changes = role_changes,
+    -- The offset is -1 while the server has no previous replication ID.
     was_promoted = not string.find(texts.replication, 'second_repl_offset:-1', 1, true),
-    commandstats = stats,
-    was_erased = count_flushes(stats) > 0,
-    in_cluster = cluster ~= nil,
+    commandstats = commandstats,
+    was_erased = count_flushes(commandstats) > 0,
+    in_cluster = cluster_info ~= nil,
     has_raised_epoch = epoch ~= nil and epoch - n_shards > 0,
-    got_slots = (string.find(stats, '|addslots') or string.find(stats, '|setslot') or
-                 string.find(stats, '|syncslots')) ~= nil,
+    got_slots = (string.find(commandstats, '|addslots') or string.find(commandstats, '|setslot') or
+                 string.find(commandstats, '|syncslots')) ~= nil,
   }
 end
 
 -- Returns the epoch of the latest election that a node knows of, from CLUSTER INFO.
-local function parse_current_epoch(cluster)
-  return string.match(cluster, 'cluster_current_epoch:(%d+)') or NO_EPOCH
+local function parse_current_epoch(cluster_info)
+  return string.match(cluster_info, 'cluster_current_epoch:(%d+)') or NO_EPOCH
 end
 
 -- Returns the other nodes of CLUSTER NODES. ping_us is 0 unless a ping is unanswered.
@@ -96,11 +100,11 @@ local function parse_peers(nodes)
   local peers = {}
   -- A line is "id address flags primary ping-sent pong-received epoch link slots". A slot that is
   -- being imported is listed in brackets.
-  local line = '%x+ %S+ (%S+) %S+ (%d+) (%d+) (%d+) (%a+) ?(%d?)[^\n]*'
-  for flags, ping_ms, pong_ms, epoch, link, first_slot in string.gmatch(nodes, line) do
+  local line_pattern = '%x+ %S+ (%S+) %S+ (%d+) (%d+) (%d+) (%a+) ?(%d?)[^\n]*'
+  for flags, ping_ms, pong_ms, epoch, link, slot_digit in string.gmatch(nodes, line_pattern) do
     if not string.find(flags, 'myself') then
       table.insert(peers, {is_primary = string.find(flags, 'master') ~= nil,
-                           has_slots = first_slot ~= '', epoch = epoch + 0,
+                           has_slots = slot_digit ~= '', epoch = epoch + 0,
                            has_address = not string.find(flags, 'noaddr'),
                            is_connected = link == 'connected',
                            has_failed = string.find(flags .. ',', ',fail,') ~= nil,
@@ -201,6 +205,7 @@ end
 -- peer within half of that time, so it notices the partition before it can be replaced.
 -- model: failover/contact
 local function has_contact(peers, marker, now_us)
+  -- peers does not include this node, so the count of primaries starts at 1.
   local n_primaries, n_silent = 1, 0
   for _, peer in ipairs(peers) do
     if peer.has_slots then
@@ -220,11 +225,14 @@ end
 -- model: marker/choose
 local function choose_copy(copies, replication)
   local replid = parse_primary_replid(replication)
+  -- A copy has rank 2 with this node's replication ID, 1 with its previous ID, and otherwise 0.
   local ranks = {[string.match(replication, 'master_replid2:(%w+)') or ''] = 1, [replid] = 2}
   local chosen = copies[1]
   for _, copy in ipairs(copies) do
-    local lead = (ranks[copy.replid] or 0) - (ranks[chosen.replid] or 0)
-    if lead > 0 or (lead == 0 and copy.saved > chosen.saved) then chosen = copy end
+    local rank_difference = (ranks[copy.replid] or 0) - (ranks[chosen.replid] or 0)
+    if rank_difference > 0 or (rank_difference == 0 and copy.saved > chosen.saved) then
+      chosen = copy
+    end
   end
   return chosen, chosen.replid == replid
 end
@@ -278,6 +286,8 @@ local function start_recovery(marker, client, history, now_us)
   marker.process = history and history.process or ''
   if is_intact then return end
 
+  -- elapsed_ms is the time that already counts toward the recovery. longest_lease_ms is for how
+  -- long an earlier lease can have run from the start of that time.
   local elapsed_ms = math.min(intact_ms(history), client.age_ms)
   local longest_lease_ms = math.min(marker.period, marker.expires - now_us / 1000 + elapsed_ms)
   marker.noticed = now_us
@@ -286,6 +296,7 @@ local function start_recovery(marker, client, history, now_us)
   marker.start = math.max(now_us - elapsed_ms * 1000, marker.wait > 0 and marker.start or 0)
   if client.in_cluster and elapsed_ms == 0 then marker.start = NOT_STARTED end
   marker.wait = math.max(marker.wait, math.ceil(longest_lease_ms) + client.margin_ms, 1)
+  -- marker.replid is still the stored one, and is false if there was no marker.
   marker.cause = marker.replid and RECOVERY_DATA_LOSS or RECOVERY_NO_MARKER
 end
 
@@ -313,6 +324,8 @@ local function find_cluster_start(peers, noticed_us, margin_us, now_us)
       own_vote = 0
     end
   end
+  -- With own_vote 1, this node and the informed primaries must together be a majority. With
+  -- own_vote 0, the informed ones alone must be at least half of all primaries.
   if 2 * n_informed + own_vote < n_primaries and n_primaries > 1 then return NOT_STARTED end
   return math.max(last_contact_us + CONTACT_LOSS_US, noticed_us, now_us - margin_us)
 end
@@ -329,7 +342,9 @@ end
 -- Records in the marker the longest recovery period that any client is using. Without it, a client
 -- with a short period could end the next recovery while another client's longer lease still runs.
 local function record_period(marker, client, now_us)
+  -- The fast path of check_recovery repeats this test, and must change together with it.
   if client.period_ms > math.min(marker.period, marker.expires - now_us / 1000) then
+    -- Two periods cover every lease that is granted during the next period without another write.
     marker.period, marker.expires = client.period_ms, now_us / 1000 + 2 * client.period_ms
   end
 end

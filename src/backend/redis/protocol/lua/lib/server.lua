@@ -4,9 +4,11 @@
 -- redis.pcall and return {PAWL_ESERVER, now_us, message}, which tells the client that nothing
 -- changed. At maxmemory, Redis accepts a write that needs memory only after another write, so
 -- scripts that must still work there start with a deletion or PEXPIRE.
+--
+-- If a command fails, redis.pcall returns the table {err = message}. So for a command that replies
+-- with a number, type(reply) == 'table' tests for an error. If it replies with a string or an
+-- array, the test is reply.err, which is nil for both. A nil reply of Redis arrives as false.
 
--- PTTL of a key that does not exist.
-local NO_KEY = -2
 -- Format for tokens and times. tostring keeps only 14 digits, and %d can have only 32 bits.
 local INTEGER = '%.0f'
 
@@ -28,14 +30,15 @@ local function server_time()
   return text + 0, text
 end
 
--- Selects from a batch of acquire.lua the request with index first, and all later requests for the
--- same lock. Returns two lists: their indexes in the batch, and their encoded holds.
-local function requests_from(first, keys, keys_per_request, args)
-  local lock = keys[keys_per_request * (first - 1) + 1]
-  local indexes, entries = {first}, {args[first + 1]}
-  for index = first + 1, #args - 1 do
-    if keys[keys_per_request * (index - 1) + 1] == lock then
-      indexes[#indexes + 1], entries[#entries + 1] = index, args[index + 1]
+-- Selects from a batch of acquire.lua the request at first_index, and all later requests for the
+-- same lock. Returns two lists: their indexes in the batch, and their encoded holds. keys and args
+-- are KEYS and ARGV. key_stride is the number of keys per request, or 0 if all share their keys.
+local function requests_from(first_index, keys, key_stride, args)
+  local lock = keys[key_stride * (first_index - 1) + LOCK_KEY]
+  local indexes, entries = {first_index}, {args[first_index + N_SHARED_ARGS]}
+  for index = first_index + 1, #args - N_SHARED_ARGS do
+    if keys[key_stride * (index - 1) + LOCK_KEY] == lock then
+      indexes[#indexes + 1], entries[#entries + 1] = index, args[index + N_SHARED_ARGS]
     end
   end
   return indexes, entries
@@ -45,8 +48,12 @@ end
 -- subscriber identifies the calling client, or is ''. Up to max_notifications grants to that
 -- client's own waiters are collected in context.notifications, and returned in the script's replies
 -- instead of being published.
+--
+-- Two scripts add a field. release.lua sets successor_ids, the hold ids that may get the full
+-- lease. heartbeat.lua sets n_heartbeat_entries, the number of waiters that the client asks about.
 local function new_context(keys, subscriber, max_notifications, min_token, now_us, now_text)
-  return {lock = keys[1], queue = keys[2], heartbeats = keys[3], counter = keys[5],
-          subscriber = subscriber, max_notifications = max_notifications, notifications = {},
-          min_token = min_token, now_us = now_us, now_text = now_text}
+  return {lock = keys[LOCK_KEY], queue = keys[QUEUE_KEY], heartbeats = keys[HEARTBEATS_KEY],
+          counter = keys[COUNTER_KEY], subscriber = subscriber,
+          max_notifications = max_notifications, notifications = {}, min_token = min_token,
+          now_us = now_us, now_text = now_text}
 end

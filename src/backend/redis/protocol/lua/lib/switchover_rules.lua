@@ -7,8 +7,10 @@
 
 -- After a failover, locks expire by the new primary's clock, so leases end early if that clock is
 -- ahead of the old primary's. If it is ahead by more than this, the recovery period is not skipped.
-local MAX_CLOCK_LEAD_US = 1000000
+local MAX_CLOCK_LEAD_US = MAX_CLOCK_SKEW_MS * 1000
 
+-- Returns the alphanumeric value of a field of INFO or CLUSTER INFO, or nil if the field is
+-- missing.
 local function parse_field(info, name)
   return string.match(info, '\n' .. name .. ':(%w+)')
 end
@@ -24,11 +26,11 @@ end
 -- bypass the old primary, so another replica may have been the primary in between. Only the plain
 -- command sends an mfstart message, so the numbers of calls and messages must be equal. Returns
 -- false on Redis 6, which does not count the calls.
-local function used_only_plain_failovers(commandstats, cluster)
+local function used_only_plain_failovers(commandstats, cluster_info)
   local n_calls, n_failed =
     string.match(commandstats, 'cmdstat_cluster|failover:calls=(%d+)[^\n]-failed_calls=(%d+)')
   return n_calls ~= nil and has_all_statistics(commandstats) and
-         n_calls - n_failed == tonumber(string.match(cluster, 'mfstart_sent:(%d+)'))
+         n_calls - n_failed == tonumber(string.match(cluster_info, 'mfstart_sent:(%d+)'))
 end
 
 -- Returns whether no third node can have been elected for this shard between the old primary, which
@@ -41,6 +43,7 @@ local function follows_no_other_election(marker, texts)
   for _, peer in ipairs(parse_peers(texts.nodes)) do
     if peer.has_slots then is_of_other_shard[peer.epoch] = true end
   end
+  -- Count down from this node's epoch. Each epoch above marker.epoch must belong to another shard.
   local epoch = own_epoch - 1
   while is_of_other_shard[epoch] and epoch > marker.epoch + 0 do epoch = epoch - 1 end
   return epoch == marker.epoch + 0
@@ -73,6 +76,7 @@ local function find_witness(marker, client, texts)
   -- If this node was flushed, resharding may since have brought back a copy of the old primary's
   -- marker. A proof that the failover lost nothing would then end the recovery, although the flush
   -- has lost locks.
+  -- The counts of 0 stand for a marker from the start of this process.
   -- model: marker/witness
   if may_have_missed_flush({flushes = 0, imports = 0}, texts.commandstats) then return '' end
   -- The marker identifies the last primary only if it has this server's previous replication ID.
@@ -119,13 +123,14 @@ local function proves_switchover(info, marker, cluster, now_us)
   return now_us - (parse_field(info, 'server_time_usec') or 0) <= MAX_CLOCK_LEAD_US
 end
 
--- Returns whether a reclaim, which replaces the stored holders in stale, discards nothing: no other
--- holder, no hold id, and no part of a lease. Whatever it discards may still be in use, and is then
--- protected only by the recovery period, which must therefore not end early.
+-- Returns whether a reclaim, which replaces stale_holders, discards nothing: no other holder, no
+-- hold id, and no part of a lease. Whatever it discards may still be in use, and is then protected
+-- only by the recovery period, which must therefore not end early. own_holder is the caller's
+-- stored holder, or nil. holds and expires_ms are what the reclaim restores.
 -- model: switchover/reclaim
-local function is_lossless_reclaim(stale, own, holds, expires_ms)
-  for _, holder in ipairs(stale) do
-    if holder ~= own or holder.expires_ms > expires_ms then return false end
+local function is_lossless_reclaim(stale_holders, own_holder, holds, expires_ms)
+  for _, holder in ipairs(stale_holders) do
+    if holder ~= own_holder or holder.expires_ms > expires_ms then return false end
     for id in string.gmatch(holder.holds, '(%x+):%d:') do
       if not string.find(holds, id, 1, true) then return false end
     end
