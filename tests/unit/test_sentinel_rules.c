@@ -104,7 +104,7 @@ static struct outcome play(struct pawli_election *election, const struct round *
     if (pawli_election_follow_process(election, now) == PAWLI_NO_PROCESS)
         return (struct outcome){ election->primary.port, NONE, 0 };
     if (round->clients != NULL)
-        pawli_election_apply_links(election, round->clients, now);
+        pawli_election_apply_connection_ages(election, round->clients, now);
     return (struct outcome){ election->primary.port, election->run_id,
                              pawli_election_age_ms(election, now) };
 }

@@ -346,7 +346,7 @@ static int on_links_listed(struct pawli_pipeline_call *call, const redisReply *r
     struct pawli_instant now = pawli_instant_now();
 
     if (reply->type == REDIS_REPLY_STRING && pawli_node_is_confirmed(service->node)) {
-        pawli_election_apply_links(&service->election, reply->str, now);
+        pawli_election_apply_connection_ages(&service->election, reply->str, now);
         service->tenure->age_ms = pawli_election_age_ms(&service->election, now);
     }
     pawli_pipeline_set_paused(call->pipeline, false);

@@ -18,7 +18,7 @@
 #define INFO_PERIOD_MS 10000
 /* The tolerance for the age of a sentinel's connection to the primary. A sentinel takes up to a
  * second to reconnect, and CLIENT LIST rounds the age to whole seconds. */
-#define LINK_SLACK_MS 2000
+#define CONNECTION_AGE_SLACK_MS 2000
 
 enum subject { ADDRESS, PROCESS };
 
@@ -83,7 +83,7 @@ static const char *named_process(const struct pawli_election *election,
 /* Returns true if the votes without a run id, which sentinels give just after a failover, cannot
  * have counted for a process other than @run_id. That holds if @run_id is the promoted replica, or
  * if there has been no failover (epoch 0). */
-static bool had_early_votes(const struct pawli_election *election, const char *run_id)
+static bool got_all_votes_without_run_id(const struct pawli_election *election, const char *run_id)
 {
     return election->epoch == 0 || strcmp(run_id, election->promoted_run_id) == 0;
 }
@@ -92,7 +92,8 @@ static bool had_early_votes(const struct pawli_election *election, const char *r
  * process than it does now. */
 static int64_t named_for_ms(const struct pawli_election *election, const struct pawli_vote *vote)
 {
-    return vote->is_first_run_id && had_early_votes(election, named_process(election, vote))
+    return vote->is_first_run_id &&
+                   got_all_votes_without_run_id(election, named_process(election, vote))
                ? vote->address_age_ms
                : vote->process_age_ms;
 }
@@ -211,37 +212,41 @@ static void record_age(struct pawli_election *election, int64_t age_ms, struct p
 /* Returns the age of the newest sentinel connection in @clients, a reply to CLIENT LIST, or -1 if
  * there are fewer than @n_needed such connections. Only the newest counts, because an older one may
  * date from when the server was still a replica. */
-static int64_t youngest_link_ms(const char *clients, size_t n_needed)
+static int64_t newest_connection_age_ms(const char *clients, size_t n_needed)
 {
     int64_t youngest_s = INT32_MAX;
-    size_t n_links = 0;
+    size_t n_connections = 0;
 
     while ((clients = strstr(clients, " name=sentinel-")) != NULL &&
            (clients = strstr(clients, " age=")) != NULL) {
         int64_t age_s = strtoll(clients + strlen(" age="), NULL, 10);
 
         youngest_s = MIN(youngest_s, MAX(age_s, 0));
-        n_links++;
+        n_connections++;
     }
-    return n_links >= n_needed ? youngest_s * 1000 : -1;
+    return n_connections >= n_needed ? youngest_s * 1000 : -1;
 }
 
-void pawli_election_apply_links(struct pawli_election *election, const char *clients,
-                                struct pawli_instant now)
+void pawli_election_apply_connection_ages(struct pawli_election *election, const char *clients,
+                                          struct pawli_instant now)
 {
-    int64_t link_ms = youngest_link_ms(clients, pawli_election_majority(election, now));
+    int64_t connected_ms =
+        newest_connection_age_ms(clients, pawli_election_majority(election, now));
 
-    if (link_ms < 0)
-        return;
-    /* If the sentinels have been connected to this process ever since they began to name its
-     * address, they have named no other run id there, and that whole time counts. Otherwise they
-     * may have kept naming another process until their first INFO on these connections, so subtract
-     * one INFO period. */
-    if (link_ms + LINK_SLACK_MS >= election->address_age_ms &&
-        had_early_votes(election, election->run_id))
+    if (connected_ms < 0)
+        return; /* too few sentinel connections for a majority */
+    /* address_age_ms is for how long the sentinels have named the primary's address. If they have
+     * been connected to this process for all that time, they have named no other run id there. The
+     * whole time then counts, unless the votes that had no run id yet, just after a failover, may
+     * have counted for another process.
+     *
+     * Otherwise the sentinels may have kept naming another process until their first INFO on these
+     * connections, so only the connections' age minus one INFO period counts. */
+    if (connected_ms + CONNECTION_AGE_SLACK_MS >= election->address_age_ms &&
+        got_all_votes_without_run_id(election, election->run_id))
         record_age(election, election->address_age_ms, now);
     else
-        record_age(election, MAX(link_ms - INFO_PERIOD_MS - LINK_SLACK_MS, 0), now);
+        record_age(election, MAX(connected_ms - INFO_PERIOD_MS - CONNECTION_AGE_SLACK_MS, 0), now);
 }
 
 int64_t pawli_election_age_ms(const struct pawli_election *election, struct pawli_instant now)

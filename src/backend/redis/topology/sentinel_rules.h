@@ -140,8 +140,8 @@ enum pawli_named_process pawli_election_follow_process(struct pawli_election *el
 /* Uses the age of the sentinels' connections to prove that the current process has been the primary
  * for longer than their votes show. This can raise pawli_election_age_ms(). @clients is the
  * primary's reply to CLIENT LIST. */
-void pawli_election_apply_links(struct pawli_election *election, const char *clients,
-                                struct pawli_instant now);
+void pawli_election_apply_connection_ages(struct pawli_election *election, const char *clients,
+                                          struct pawli_instant now);
 /* Returns for how long no majority of sentinels has named a primary other than the current process.
  * This time counts toward the server's recovery period. */
 int64_t pawli_election_age_ms(const struct pawli_election *election, struct pawli_instant now);
