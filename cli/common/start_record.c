@@ -48,13 +48,17 @@ static int find_owners_record(const struct start_record *record, const char *nam
 {
     struct pawl_lock_info *info = NULL;
     int rc = pawl_inspect(record->client, name, &info);
-    bool is_found = false;
+    bool has_record = false;
 
+    /* A start record is a lock that was released and stays taken for its minimum hold time. So the
+     * owner has a record if it is a holder with VERDICT_MIN_HOLD. The first two conditions skip the
+     * search if the inspection has failed, or if only a minority of the Redlock nodes shows the
+     * lock (unconfirmed). */
     for (size_t i = 0; rc == PAWL_OK && !info->unconfirmed && i < info->holders_len; i++)
-        is_found |= holder_verdict(info, info->holders[i]) == VERDICT_MIN_HOLD &&
-                    strcmp(info->holders[i]->owner, pawl_owner_text(record->options.owner)) == 0;
+        has_record |= holder_verdict(info, info->holders[i]) == VERDICT_MIN_HOLD &&
+                      strcmp(info->holders[i]->owner, pawl_owner_text(record->options.owner)) == 0;
     pawl_lock_info_free(info);
-    return rc == PAWL_OK && !is_found ? PAWL_ENOTLOCKED : rc;
+    return rc == PAWL_OK && !has_record ? PAWL_ENOTLOCKED : rc;
 }
 
 /* The record of a shared lock or a semaphore can have several holders. */

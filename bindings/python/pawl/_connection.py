@@ -312,9 +312,13 @@ class Connection:
                 self._complete(number, native.ECLOSED)
 
     def _notify_holders(self) -> None:
+        # The client has closed, so nothing renews its locks. Report each as lost, unless the
+        # interpreter is exiting.
         self._run_deferred()
         handles, self.handles = self.handles, {}
         if not self._exiting:
+            # Iterate over a copy. Another thread may have read self.handles just before the swap,
+            # and can still add or remove a handle in the old dictionary.
             for handle in handles.copy().values():
                 if handle._pointer:
                     handle._on_loss(native.ECLOSED)

@@ -108,7 +108,10 @@ void pawli_view_begin_list(struct pawli_view *view)
     view->is_stale = false;
 }
 
-static bool copy_list(struct pawli_view *view, const struct pawli_ordered_request *request)
+/* Replaces the cached queue with the list in the reply to `request`, without the entries that were
+ * reported as deleted while that request was in flight. Returns false if out of memory. */
+static bool replace_cached_queue(struct pawli_view *view,
+                                 const struct pawli_ordered_request *request)
 {
     struct pawli_entry *entries = calloc(request->n_entries + 1, sizeof *entries);
     const struct deletion *deletions = (const void *)pawli_buf_data(&view->deletions);
@@ -134,10 +137,14 @@ void pawli_view_end_list(struct pawli_view *view, const struct pawli_ordered_req
 {
     view->is_listing = false;
     if (!pawli_list_empty(&view->waiters)) {
-        if (request == NULL || !copy_list(view, request))
+        /* Store the new list. If the request has failed, or the list cannot be stored, the waiters
+         * must list the queue again. */
+        if (request == NULL || !replace_cached_queue(view, request))
             view->is_stale = true;
         schedule_update(view, 0);
     }
+    /* The remembered deletions were needed only to correct this reply. Any later list is
+     * requested after these deletions, so it cannot contain their entries. */
     pawli_buf_destroy(&view->deletions);
 }
 

@@ -274,24 +274,27 @@ int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan)
     size_t n_scanned = 0, n_failed = 0;
 
     /* Scan the connected nodes first, and the disconnected ones only if still needed, because each
-     * of those can cost a timeout. */
+     * of those can cost a timeout. The loop therefore passes over the nodes twice, and each pass
+     * skips the nodes of the other kind. */
     for (size_t i = 0; i < 2 * s.n_nodes; i++) {
-        bool first_pass = i < s.n_nodes;
-        size_t node = first_pass ? i : i - s.n_nodes;
+        bool is_connected_pass = i < s.n_nodes;
+        size_t node = is_connected_pass ? i : i - s.n_nodes;
         int rc;
 
-        if (s.nodes[node].is_up != first_pass)
+        if (s.nodes[node].is_up != is_connected_pass)
             continue;
         rc = pawli_redis_backend.list(&s.nodes[node].admin, scan);
+        /* A node that fails leaves a message in its detail. An error without one arose in this
+         * process, normally in the callback scan->add, so another node would not help. */
         if (rc < 0 && s.nodes[node].admin.detail[0] == '\0')
-            return rc; /* from scan->add, not from the node */
+            return rc;
         if (rc == 0 && ++n_scanned == s.majority)
             return 0;
         /* A node that is down must not hide that the other nodes deny the scan. */
         if (rc < 0 && error != PAWL_ENOPERM)
             error = node_error(&s, node, rc);
         if (rc < 0 && ++n_failed > s.n_nodes - s.majority)
-            break;
+            break; /* too few nodes are left for a majority */
     }
     return error;
 }

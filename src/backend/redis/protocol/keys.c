@@ -13,6 +13,7 @@
 #include "core/result.h"
 #include "platform/libc.h"
 
+/* The most that an auxiliary key adds to the length of the lock's key, including its NUL. */
 #define AUXILIARY_EXTRA sizeof "pawl:q:{abcd}:"
 
 /* CRC16-XMODEM, half a byte at a time: fast enough for names of up to 512 bytes. */
@@ -65,9 +66,12 @@ static size_t write_auxiliary(char *out, const struct pawli_key *key, char kind,
 
 size_t pawli_key_longest_prefix(const struct pawli_key *key)
 {
-    size_t len = strcspn(key->name, "{}"); /* a prefix has no braces, and a name is not empty */
+    size_t len_before_brace = strcspn(key->name, "{}");
 
-    return MAX(MIN(len, MIN(key->name_len - 1, PAWLI_PREFIX_MAX)), key->prefix_len);
+    /* A prefix has three upper bounds: it contains no brace, it leaves at least one byte for the
+     * name, and it has at most PAWLI_PREFIX_MAX bytes. The result is the lowest of them, but never
+     * less than the length of this client's own prefix. */
+    return MAX(MIN(len_before_brace, MIN(key->name_len - 1, PAWLI_PREFIX_MAX)), key->prefix_len);
 }
 
 size_t pawli_key_queue_name(const struct pawli_key *key, size_t prefix_len,
@@ -96,6 +100,10 @@ bool pawli_key_is_auxiliary(const char *key)
 
 struct pawli_key *pawli_key_from_name(const struct pawli_name *name)
 {
+    /* Five strings follow the struct. The lock's key, the queue, the heartbeats and the tombstones
+     * each fit into name->len + AUXILIARY_EXTRA bytes. The counter has no lock name, so it needs
+     * only the prefix, and the AUXILIARY_EXTRA bytes that the lock's key does not use. The last
+     * byte is for the NUL of the lock's key. */
     struct pawli_key *key =
         malloc(sizeof *key + 4 * (name->len + AUXILIARY_EXTRA) + name->prefix_len + 1);
     char *at;
