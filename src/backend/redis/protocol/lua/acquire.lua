@@ -14,7 +14,8 @@
 --   {PAWL_OK, now_us, token, number of holds, ttl_ms, remaining lifetime in ms (0: not reported)}
 --   {PAWL_EBUSY or QUEUED, now_us, ttl_ms, ticket, POSITION_FIRST or POSITION_NOT_FIRST,
 --    ttl_ms again if the key is not a pawl lock}
---            ttl_ms is the result of next_expiry_ms, and can be negative like that of PTTL.
+--            ttl_ms is the result of next_expiry_ms, and can be negative like that of PTTL. The
+--            last element lets the client's error say that another program has written the key.
 --            A waiter that polls gets the result of describe_position as its position.
 --   {PAWL_ENOTHELD, now_us}   the hold id was canceled
 --   {PAWL_ENOTREADY, ...}     see check_recovery
@@ -187,12 +188,17 @@ local function acquire(index)
   local lock_ttl_ms = next_expiry_ms(record)
   local foreign_ttl_ms = record.foreign and lock_ttl_ms or nil
   if subscriber == '' then
+    -- A client that wants to wait must first subscribe. It then sends this ticket as old_ticket, so
+    -- that it does not lose its place. The position only keeps the reply's layout that of QUEUED.
     return {PAWL_EBUSY, now_us, lock_ttl_ms, ticket, POSITION_NOT_FIRST, foreign_ttl_ms}
   end
   local was_empty, failure
   -- enqueue chooses the score itself, so its result replaces the ticket from above.
   ticket, was_empty, failure = enqueue(context, entry, old_ticket + 0, latency_us + 0)
   if failure then return failure end
+  -- No script runs when a lock expires. So the first waiter is told that it is first, and its
+  -- client sends a heartbeat at the expiry. A waiter that moves up later learns that from
+  -- heartbeat.lua.
   local position = was_empty and POSITION_FIRST or POSITION_NOT_FIRST
   if polls then
     --@import describe_position

@@ -13,6 +13,8 @@
 --   an array            the result of describe_position, for a client that polls
 --   POSITION_NOT_FIRST  otherwise
 local lock, queue, _, _, _, marker = unpack(KEYS)
+-- subscriber identifies the calling client. settings, min_token and latency_us are as in
+-- acquire.lua.
 -- successor_id is '', or the hold id of a waiter that was notified that it is next. By naming it,
 -- the client shows that it is running, so a handoff may give that waiter the full lease at once.
 local settings, subscriber, min_token, latency_us, successor_id =

@@ -1,6 +1,7 @@
 -- Describes a lock's holders and waiters. It writes nothing and never returns a hold id.
 --
 -- Replies: {PAWL_ENOTLOCKED | PAWL_EWRONGTYPE | PAWL_EVERSION, now_us}
+--          {PAWL_ESERVER, now_us, message}
 --          {PAWL_OK, now_us, layout, mode, limit, n_holders, holders, n_waiters, waiters}
 -- layout:  'pawl', or the Redis type of another library's lock
 -- holder:  {owner, holder_info, count, ttl_ms, token, granted_ms, lease_ms, lifetime_ms, revoked}
@@ -13,7 +14,7 @@
 local lock, holders_only = KEYS[1], #KEYS == 1
 -- A reply lists at most this many holders, and this many waiters. Equals PAWL_INFO_LIST_MAX.
 local max_listed = 100
--- An owner or holder info is cut to max_text bytes, and the value of a SET NX lock to max_value.
+-- A holder's owner and info are cut to max_text bytes, and the value of a SET NX lock to max_value.
 local max_text, max_value = 256, 128
 
 --@import server_time, parse_hold, read_record, list_holders, count_holds

@@ -4,7 +4,8 @@
 -- Replies:
 --   {PAWL_OK, now_us, the period, the process and the epoch of the recovery marker if there is one}
 --   {PAWL_ESERVER, now_us, message, the first rejected command}
--- The key has the client's prefix and does not exist, so the commands change nothing.
+-- The key has the client's prefix and does not exist, so the commands change nothing. Commands that
+-- would create it, such as HSET and SET, are not checked.
 local key, marker = KEYS[1], ARGV[1]
 
 --@import server_time

@@ -96,7 +96,7 @@ _, err = raise_counter(counter, token, now_us)
 for _, stored in ipairs(stale_holders) do err = err or remove_holder(record, stored) end
 if err then return {PAWL_ESERVER, now_us, err} end
 
--- A holder's first reclaim in this recovery builds it anew. A later one only adds holds to it.
+-- A holder's first reclaim in this recovery builds a new holder. A later one only adds holds.
 local holder = own_holder
 if not (own_holder and is_reclaimed(own_holder)) then
   holder = new_holder(hold, token, string.format(INTEGER, record.now_ms - age_ms))

@@ -1,4 +1,5 @@
--- Renews or extends a batch of locks, each independently. Never creates or shortens a lock.
+-- Renews or extends a batch of locks. A lost lock does not affect the others. Never creates a lock,
+-- and shortens one only to repair a TTL that exceeds its longest lease: see open_record.
 --
 -- KEYS are the locks, followed by the recovery marker if there is a recovery period. ARGV has the
 -- recovery settings, the request's deadline (not_after_us), and one argument per lock with these

@@ -131,12 +131,17 @@ end
 -- Releases the hold with this owner and id. After the owner's last hold, the holder is removed,
 -- unless it must stay until its minimum hold time has passed. Returns a result code of release.lua,
 -- the number of holds that the owner has left, and the server's error, if any.
+--
+-- min_hold_ms is the minimum hold time: for how long after its grant the lock must stay taken, or
+-- 0. token is the hold's fencing token. It is needed only to recognize a repeat of such a release.
+--
 -- remove_from_group repeats the simplest case for whole batches, and must change together with it.
 local function release_hold(record, owner, id, min_hold_ms, token)
   local holder = find_holder(record, owner)
   if not (holder and remove_hold(holder, id)) then
-    -- A client repeats a release whose reply was lost. That its hold is gone would not prove the
-    -- minimum hold, so confirm the release again if the holder stays for that time.
+    -- A client repeats a release whose reply was lost. The hold may also have expired, so its
+    -- absence does not prove that the first release has stored the minimum hold time. Reply PAWL_OK
+    -- if the released holder is there with that time.
     --@import find_released_holder
     local released = min_hold_ms > 0 and find_released_holder(record, owner, token)
     if released and released.min_hold_ms >= min_hold_ms then return PAWL_OK, 0 end
@@ -164,7 +169,8 @@ end
 
 -- Releases a list of encoded holds of one lock. Returns three values: a table of results, the
 -- lock's record, and whether any command failed. results[i] is {code, n_holds, err} for entries[i],
--- or nil if the bulk path (remove_from_group) has released that hold.
+-- or nil if the bulk path (remove_from_group) has released that hold. The record is nil if it could
+-- not be read. min_hold_ms and token are for release_hold: a hold that needs them is sent alone.
 local function release_holds(lock, entries, min_hold_ms, token, now_us)
   local record, err = open_record(lock, now_us)
   -- Only a group has swept_ms.

@@ -106,6 +106,8 @@ local function sweep_group(record)
     first_expiry_ms, last_expiry_ms =
       math.min(first_expiry_ms, holder.expires_ms), math.max(last_expiry_ms, holder.expires_ms)
   end
+  -- A holder is still live in the millisecond of its expiry. Without the added 1 ms, the TTL could
+  -- then be 0, which deletes the key.
   local reply = #live == 0 and redis.pcall('DEL', lock) or
                 redis.pcall('PEXPIRE', lock, last_expiry_ms - now_ms + 1)
   if reply ~= 1 then return reply.err end
@@ -207,7 +209,8 @@ end
 
 -- The bulk path for releases of readers and semaphore holders, with one read and one write. Of the
 -- encoded holds in entries, it releases those that are their owner's only hold, are not revoked,
--- and have no minimum hold time. Returns the set of their indexes, or nil if it changed nothing.
+-- and have a re-entry count of 1 and no minimum hold time. Returns the set of their indexes, or nil
+-- if it changed nothing.
 -- For these holds, the result must equal that of release_hold, so both must change together.
 local function remove_from_group(record, entries)
   local owners, holder_fields, expected = {}, {}, {}

@@ -40,7 +40,7 @@ local UNFINISHED = 'unfinished'
 -- removes the dead waiters that it passes.
 --
 -- If there is no waiter to serve now, the only result is the reason:
---   NO_WAITER    the queue ends here
+--   NO_WAITER    the queue ends here, or cannot be read
 --   MUST_WAIT    the entry has another format version, or is an exclusive waiter that must poll
 --   UNFINISHED   MAX_SKIPPED_WAITERS dead waiters were removed, and more may follow
 -- Otherwise there are eight results: nil for the reason, the waiter's queue entry, and its fields
@@ -60,6 +60,7 @@ local function live_waiter_at(context, position)
     if is_alive and subscriber ~= context.subscriber then
       --@import seen_within
       local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
+      -- Accept a time in the future only if the subscription can still reveal a dead client.
       is_alive = seen_within(context, entry, subscriber, WAITER_TIMEOUT_US, not polls)
       -- A client without Pub/Sub polls, and cannot be notified of a grant. If its waiter wants an
       -- exclusive lock, leave the lock free until that client's next heartbeat takes it. Readers
@@ -68,7 +69,8 @@ local function live_waiter_at(context, position)
       -- only one reader.
       if is_alive and polls and mode == EXCLUSIVE_MODE then return MUST_WAIT end
       -- A client that has lost its subscription is dead. If the ACL denies PUBSUB, the number of
-      -- subscribers is nil, and the waiter is assumed to be alive.
+      -- subscribers is nil, and the waiter is assumed to be alive. A live client whose
+      -- subscription this server does not see gets NOT_SUBSCRIBED from heartbeat.lua, and polls.
       is_alive = is_alive and (polls or redis.pcall('PUBSUB', 'NUMSUB', subscriber)[2] ~= 0)
     end
     if is_alive then
@@ -80,7 +82,8 @@ local function live_waiter_at(context, position)
 end
 
 -- Publishes the notification of a grant, "<hold id> <token>". A token of 0 grants nothing, and
--- asks for a heartbeat.
+-- asks for a heartbeat. subscriber is the name of the waiter's client, and also its channel.
+-- counter is the name of the lock's token counter, and is needed only for its hash tag.
 --
 -- Never undo a grant because PUBLISH reports no receiver: it does not count subscribers on replicas
 -- or other cluster nodes, although they get the message. If the ACL denies PUBLISH, the waiter's
@@ -134,8 +137,8 @@ local function is_named_by_release(context, hold_id)
 end
 
 -- Returns whether a waiter may get the full lease without a confirmation, because its client has
--- named it as the successor: in the running release, or in a very recent heartbeat. Deletes the
--- heartbeat's record, so that it counts only once.
+-- named it as the successor: in the running release, or in a very recent heartbeat. In the second
+-- case, deletes the heartbeat's record, so that it counts only once.
 local function take_successor(context, hold_id)
   if is_named_by_release(context, hold_id) then return true end
   local named_us = redis.call('ZSCORE', context.heartbeats, SUCCESSOR_PREFIX .. hold_id)
@@ -160,6 +163,10 @@ end
 -- Lists up to n_max live waiters from the front of the queue that can all have the lock now.
 -- Returns the list and the reason why it ends: NO_WAITER, MUST_WAIT or UNFINISHED. If n_max was the
 -- only obstacle, the third result is the first waiter that was left out.
+--
+-- Each waiter is a parsed hold with two more fields: entry, its queue entry, and is_successor. Its
+-- ttl_ms is the TTL to grant, which is provisional except for a successor. Clients never name a
+-- reader as a successor.
 local function list_admissible_waiters(context, record, n_max)
   -- planned is the record as it would be after the grants to the waiters that are listed so far.
   local waiters, planned = {}, record

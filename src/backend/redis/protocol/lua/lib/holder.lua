@@ -10,6 +10,8 @@
 --   revoked           true if an operator has forbidden further renewals
 --   field, count_field         the names of its two hash fields, or nil if it is not stored yet
 --   plain_id, plain_lease_ms   the stored hold id and lease, if the record has the plain form
+-- For a holder that stays only for its minimum hold time, release_hold replaces the lifetime and
+-- both leases.
 
 -- Pass this as lease_ms to leave a holder's expiry unchanged.
 local KEEP_EXPIRY = 0

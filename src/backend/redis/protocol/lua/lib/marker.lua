@@ -51,7 +51,7 @@ local function list_copies(location, n_max)
   -- After ASKING, a slot that is being imported looks like one of this node's own. The source node
   -- may still have its marker in that slot, and MIGRATE fails if a key exists on both nodes. So a
   -- request after ASKING creates a copy only if this node has none, and adds ":importing" to its
-  -- name.
+  -- name. Other requests do not look for that copy.
   local is_asking = asking ~= ''
   local copies = {}
   -- Adds the key with this tag to copies, unless the list is full, this node refuses the key's

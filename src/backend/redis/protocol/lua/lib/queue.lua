@@ -44,7 +44,7 @@ end
 
 -- Returns whether a waiter has joined, or its client has sent a heartbeat, in the last window_us.
 -- After a backward clock step, these times can be far in the future. Such a time counts as recent
--- only if accept_future is set.
+-- only if accept_future is set, which keeps live waiters but also dead ones.
 local function seen_within(context, entry, subscriber, window_us, accept_future)
   local age_us = context.now_us - redis.call('ZSCORE', context.queue, entry)
   if age_us <= window_us and (accept_future or age_us >= -window_us) then return true end
@@ -144,7 +144,7 @@ end
 -- not, for example because the queue is full or its TTL must be renewed, the caller uses enqueue.
 --
 -- This repeats the conditions of enqueue and maintain_queue with fewer commands: the queue has
--- room, has no later ticket, and needs no maintenance. They must change together.
+-- room, has no later ticket, and has a recently renewed TTL. They must change together.
 local function enqueue_behind_others(queue, n_new, first_ticket, ...)
   local n_waiters = redis.pcall('ZCARD', queue)
   if n_waiters == 0 or type(n_waiters) == 'table' then return false end

@@ -65,6 +65,7 @@ local function read_plain(record)
   end
   local granted_ms, token, lease_text, lifetime_ms, info_at =
     string.match(grant, PLAIN_GRANT_PATTERN)
+  -- A group's header also starts with "@". Never take it for a hold, whatever its value.
   if not token or grant_field == FIELD_HEADER then return false end
   local owner, id = split_fields(count_field, grant_field)
   local lease_ms, ttl_ms = lease_text + 0, redis.call('PTTL', record.lock)
@@ -224,7 +225,8 @@ local function save_holder(record, holder)
     if reply ~= 1 then return reply.err end
     record.ttl_ms = ttl_ms
   end
-  -- The second result of count_holds is the re-entry count.
+  -- The second result of count_holds is the re-entry count. It is only shown to operators, so an
+  -- error of this write is ignored.
   redis.pcall('HSET', record.lock, holder.count_field, (select(2, count_holds(holder))))
   return nil
 end

@@ -6,9 +6,12 @@
 -- table client:
 --   period_ms  the recovery_period; no lease of this client is longer
 --   margin_ms  how long after a failover other clients may still use the old primary
---   epoch      the sentinels' configuration epoch, or -1
---   age_ms     the most time that may be deducted from a recovery: see pawli_tenure in request.h
+--   epoch      the sentinels' configuration epoch, or NO_EPOCH without Sentinel
+--   age_ms     the most time that may be deducted from a recovery. On Sentinel, the server has been
+--              the only primary in use for that long. It is 0 for a standalone server, and sets no
+--              limit in a cluster.
 --   location   only in a cluster: where to find the marker. The last key is then a placeholder.
+-- check_recovery adds two fields: replid, the server's current replication ID, and in_cluster.
 --
 -- Captures these five settings. location is '' outside a cluster.
 local SETTINGS_PATTERN = '^(%d+) (%d+) (%S+) (%d+) ?(.*)'
@@ -72,6 +75,7 @@ local function describe_recovery(marker, client, contact_err, now_us)
   local end_us = marker.start + marker.wait * 1000
   local refusal = {PAWL_ENOTREADY, now_us, math.ceil((end_us - now_us) / 1000), marker.cause}
   if marker.start == NOT_STARTED then
+    -- The remaining time is not known yet, so send an error that makes the client retry.
     refusal = {PAWL_ESERVER, now_us,
                'TRYAGAIN Waiting for a majority of primaries; see pawl doctor'}
     end_us = now_us + marker.wait * 1000
@@ -85,11 +89,15 @@ end
 -- The slow path of check_recovery: starts, continues or ends a recovery period, and saves the
 -- recovery marker. Returns the same values as check_recovery, whose fast path repeats the tests
 -- that decide whether anything needs to be done. Both must change together.
+-- key is the marker's key, and replication is the output of INFO replication.
 local function update_marker(key, client, replication, now_us)
+  -- check_recovery has already refused the request if this node has no slot for a marker.
   -- The rules below change marker, a copy of stored. save_marker then writes it if the two differ.
   local stored, copies = load_marker(key, client.location, replication)
   local marker = {}
   for field, value in pairs(stored) do marker[field] = value end
+  -- Only Sentinel's clients send an epoch. For all others, make the comparison below find no
+  -- change.
   if client.epoch == NO_EPOCH then client.epoch = marker.epoch end
 
   local commandstats = client.in_cluster and read_info('commandstats') or ''
@@ -102,6 +110,7 @@ local function update_marker(key, client, replication, now_us)
     marker.replid, marker.epoch = client.replid, client.epoch
   end
   marker.flushes, marker.imports = count_flushes(commandstats), count_imports(commandstats)
+  -- A start in the future is NOT_STARTED or an earlier estimate. New pongs can move it earlier.
   if client.in_cluster and now_us < marker.start then
     local peers = parse_peers(read_cluster('NODES'))
     local start_us = find_cluster_start(peers, marker.noticed, client.margin_ms * 1000, now_us)
@@ -110,6 +119,8 @@ local function update_marker(key, client, replication, now_us)
   advance_recovery(marker, client, now_us)
   record_period(marker, client, now_us)
   local contact_err = client.in_cluster and check_contact(marker, now_us) or nil
+  -- This node reaches the majority, so it is still the primary in the cluster's current epoch.
+  -- After a failover, follows_no_other_election checks the elections since that epoch.
   if client.in_cluster and not contact_err then
     marker.epoch = parse_current_epoch(read_cluster('INFO'))
   end

@@ -1,15 +1,15 @@
 -- The rules of the recovery period, during which a server that may have lost locks grants none.
--- They are pure functions of the output of INFO and CLUSTER NODES; the output of a refused command
--- is ''. recovery.lua runs the commands and describes the table client, and marker.lua describes
--- the table marker.
+-- They run no commands: they get the output of INFO and CLUSTER NODES, which is '' for a refused
+-- command, and some update the table marker. recovery.lua runs the commands and describes the table
+-- client, and marker.lua describes the table marker.
 -- tests/backends/redis/scripts/test_recovery_rules.py runs the rules on the output of real servers.
 
 local NO_EPOCH = '-1'
 -- The value of marker.start until a majority of the primaries has replied to a new cluster primary.
 local NOT_STARTED = 2 ^ 53
 -- A cluster primary that is cut off can keep granting locks for up to 9 s: half of the default
--- cluster-node-timeout, plus 1.5 s (see has_contact). To outlast that, a new primary waits for this
--- time plus the client's failover margin of 2 s.
+-- cluster-node-timeout, after which it pings a peer, plus MAX_PING_AGE_US and CONTACT_CHECK_US. To
+-- outlast that, a new primary waits for CONTACT_LOSS_US plus the client's failover margin of 2 s.
 local CONTACT_LOSS_US = 8000000
 -- After a primary has found that it reaches the majority, scripts skip that check for this long.
 local CONTACT_CHECK_US = 500000
@@ -53,7 +53,8 @@ local function count_flushes(commandstats)
 end
 
 -- Returns how often this node has received keys from another shard, by MIGRATE (which runs
--- RESTORE-ASKING) or by an atomic slot migration.
+-- RESTORE-ASKING) or by an atomic slot migration. Such keys can include a copy of the recovery
+-- marker that hides a flush: see may_have_missed_flush.
 local function count_imports(commandstats)
   return count_calls(commandstats, 'restore%-asking') + count_calls(commandstats, 'cluster|syncslots')
 end
@@ -127,11 +128,15 @@ end
 -- Returns whether this node has recently gone longer without pinging peer than a running node
 -- would. That is a sign that this node was paused.
 local function is_neglected(peer, now_us)
-  local ping_us = peer.ping_us > 0 and peer.ping_us or now_us
+  -- The gap runs from the peer's last pong to the next ping, or until now if there is no ping yet.
+  local gap_end_us = peer.ping_us > 0 and peer.ping_us or now_us
   -- Allow more time for a disconnected peer, such as one that has crashed: Redis records a ping to
-  -- it only after half of cluster-node-timeout.
+  -- it only after half of cluster-node-timeout, by default 7.5 s, which CONTACT_LOSS_US exceeds.
   local usual_us = peer.is_connected and PAUSE_US or CONTACT_LOSS_US
-  return peer.has_address and ping_us - peer.pong_us > usual_us and now_us - ping_us < PAUSE_US
+  -- A ping to a dead peer stays unanswered, so its gap would count for ever. Ignore a gap that
+  -- ended PAUSE_US ago or earlier.
+  return peer.has_address and gap_end_us - peer.pong_us > usual_us and
+         now_us - gap_end_us < PAUSE_US
 end
 
 -- Stores the time of the newest pong in marker.pong, and that of the newest clearly older pong in
@@ -278,8 +283,9 @@ local function has_same_data(marker, history)
          not may_have_missed_flush(marker, history.commandstats)
 end
 
--- The replication ID or the epoch has changed, so the server may have lost locks that are still
--- held. Starts a recovery in marker, unless nothing can have been lost.
+-- The replication ID or the epoch has changed, or a flush may have been missed, so the server may
+-- have lost locks that are still held. Starts a recovery in marker, unless nothing can have been
+-- lost. history is the result of parse_history.
 -- model: recovery/detect, failover/detect
 local function start_recovery(marker, client, history, now_us)
   local is_intact = has_same_data(marker, history) and client.epoch == marker.epoch
@@ -294,6 +300,8 @@ local function start_recovery(marker, client, history, now_us)
   -- If an earlier recovery is still running, the leases that it waits for may not have ended. Never
   -- move the start back, because the new recovery could then end before they do.
   marker.start = math.max(now_us - elapsed_ms * 1000, marker.wait > 0 and marker.start or 0)
+  -- A cluster node with elapsed time was never promoted. Any other may have replaced a primary that
+  -- is still serving, so find_cluster_start must choose the start.
   if client.in_cluster and elapsed_ms == 0 then marker.start = NOT_STARTED end
   marker.wait = math.max(marker.wait, math.ceil(longest_lease_ms) + client.margin_ms, 1)
   -- marker.replid is still the stored one, and is false if there was no marker.
@@ -306,10 +314,13 @@ end
 -- Until a majority of the primaries has heard of the promotion, they can keep the old primary or
 -- elect a third one, which grants locks until it notices that it is cut off. So the period starts
 -- only after a majority has replied to this node since noticed_us, when the failover was noticed.
+-- peers is the result of parse_peers, and margin_us is client.margin_ms in microseconds.
 -- model: failover/announce
 local function find_cluster_start(peers, noticed_us, margin_us, now_us)
-  -- CLUSTER NODES shows only when this node last heard from the old primary. If this node was
-  -- itself cut off for long, the old primary may have reached the others until now.
+  -- last_contact_us is the last time at which the old primary may have reached the majority, or 0
+  -- if nothing suggests that it is still serving. CLUSTER NODES shows only when this node last
+  -- heard from the old primary. If this node was itself cut off for long, the old primary may have
+  -- reached the others until now.
   local last_contact_us = now_us > noticed_us + CONTACT_LOSS_US and now_us or 0
   local n_primaries, n_informed, own_vote = 1, 0, 1
   for _, peer in ipairs(peers) do
@@ -319,7 +330,8 @@ local function find_cluster_start(peers, noticed_us, margin_us, now_us)
     elseif peer.is_primary and not is_informed then
       -- A primary without slots that has not replied may be this shard's old primary, still running
       -- behind a partition. It counts itself toward its majority. If this node did the same, the
-      -- shard would vote twice, and both could see a majority.
+      -- shard would vote twice, and both could see a majority. Unless the cluster has marked it as
+      -- failed, it may be in contact with the others right now.
       last_contact_us = math.max(last_contact_us, peer.has_failed and peer.pong_us or now_us)
       own_vote = 0
     end
@@ -327,6 +339,9 @@ local function find_cluster_start(peers, noticed_us, margin_us, now_us)
   -- With own_vote 1, this node and the informed primaries must together be a majority. With
   -- own_vote 0, the informed ones alone must be at least half of all primaries.
   if 2 * n_informed + own_vote < n_primaries and n_primaries > 1 then return NOT_STARTED end
+  -- The period starts when the old primary has had time to notice that it is cut off, and not
+  -- before the failover was noticed. The majority may have replied only just now, so no more than
+  -- the margin may count as elapsed, and a whole lease remains.
   return math.max(last_contact_us + CONTACT_LOSS_US, noticed_us, now_us - margin_us)
 end
 

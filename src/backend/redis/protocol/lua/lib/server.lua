@@ -2,8 +2,9 @@
 --
 -- Redis does not roll back a script that fails. The scripts therefore make their first write with
 -- redis.pcall and return {PAWL_ESERVER, now_us, message}, which tells the client that nothing
--- changed. At maxmemory, Redis accepts a write that needs memory only after another write, so
--- scripts that must still work there start with a deletion or PEXPIRE.
+-- changed. renew, force and reclaim can also send that reply after a first write has succeeded. At
+-- maxmemory, Redis accepts a write that needs memory only after another write, so scripts that must
+-- still work there start with a deletion or PEXPIRE.
 --
 -- If a command fails, redis.pcall returns the table {err = message}. So for a command that replies
 -- with a number, type(reply) == 'table' tests for an error. If it replies with a string or an

@@ -50,13 +50,16 @@ local function follows_no_other_election(marker, texts)
 end
 
 -- Returns whether this server took over directly from the primary that wrote marker. A third
--- primary in between could have granted locks that neither of the two knows.
+-- primary in between could have granted locks that neither of the two knows. texts is from
+-- read_history, and has the field cluster only in a cluster. recovery.lua describes client.
 -- model: switchover/successor
 local function follows_witness_directly(marker, client, texts)
   if texts.cluster then
     return used_only_plain_failovers(texts.commandstats, texts.cluster) and
            follows_no_other_election(marker, texts)
   end
+  -- On Sentinel, each failover raises the epoch, so a step of 1 leaves no room for a third primary.
+  -- A standalone server has no epoch, and therefore no proof.
   return marker.epoch ~= NO_EPOCH and client.epoch - marker.epoch == 1
 end
 

@@ -18,7 +18,8 @@ local function store_counter(counter, token, now_us)
 end
 
 -- Sets the counter to at least token, a string.
--- Returns its previous value, or nil and the server's error.
+-- Returns its previous value, or nil and the server's error. A counter that has reached TOKEN_MAX
+-- could yield no further token, so it counts as damaged and is overwritten.
 local function raise_counter(counter, token, now_us)
   -- counter_reply is the counter as a string, or a table with the server's error.
   local counter_reply = redis.pcall('GET', counter) or '0'
