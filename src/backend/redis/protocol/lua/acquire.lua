@@ -33,7 +33,7 @@ local marker = #KEYS % KEYS_PER_LOCK == 1 and KEYS[#KEYS]
 --   settings      those of the recovery period (see lib/recovery.lua), or ''
 --   not_after_us  the deadline by which the call must reach the server
 --   min_token     the lowest fencing token that the client expects, or '0'
---   old_ticket    the former score of a waiter that rejoins the queue, or '0'
+--   old_ticket    the former score of a waiter that rejoins the queue, and is sent alone; or '0'
 --   latency_us    the client's round-trip time if its network is slow, or '0'
 local settings, not_after_us, min_token, old_ticket, latency_us =
   struct.unpack(ACQUIRE_FORMAT, ARGV[1])

@@ -1,5 +1,6 @@
 -- Decides whether a failover was a switchover: a planned one that lost no write. The new primary
 -- can then skip the rest of its recovery period. These functions run no Redis commands.
+-- marker.lua describes the table marker, and recovery.lua the table client.
 --
 -- Redis accepts a partial resynchronization only from a server that has no write which the new
 -- primary lacks. So if the old primary has become a replica in that way, no lock was lost, and the
@@ -34,10 +35,11 @@ local function used_only_plain_failovers(commandstats, cluster_info)
 end
 
 -- Returns whether no third node can have been elected for this shard between the old primary, which
--- wrote marker, and this node. This node may never have reached such a primary, and would lack its
--- locks. Replacing it would leave two traces: a node was marked as failed, and some epoch since
+-- wrote marker, and this node. This node would lack such a primary's locks if it never connected to
+-- it. The elections would leave two traces: a node was marked as failed, and some epoch since
 -- marker.epoch belongs to no current shard.
 local function follows_no_other_election(marker, texts)
+  -- CLUSTER INFO lists the counts of FAIL messages only once this node has sent or received one.
   if not string.find(texts.cluster, 'messages_fail_') then return true end
   local own_epoch, is_of_other_shard = parse_field(texts.cluster, 'cluster_my_epoch') + 0, {}
   for _, peer in ipairs(parse_peers(texts.nodes)) do
@@ -51,7 +53,7 @@ end
 
 -- Returns whether this server took over directly from the primary that wrote marker. A third
 -- primary in between could have granted locks that neither of the two knows. texts is from
--- read_history, and has the field cluster only in a cluster. recovery.lua describes client.
+-- read_history, and has the field cluster only in a cluster.
 -- model: switchover/successor
 local function follows_witness_directly(marker, client, texts)
   if texts.cluster then
@@ -78,8 +80,8 @@ local function find_witness(marker, client, texts)
   if parse_field(texts.stats, 'total_net_repl_input_bytes') == '0' then return '' end
   -- If this node was flushed, resharding may since have brought back a copy of the old primary's
   -- marker. A proof that the failover lost nothing would then end the recovery, although the flush
-  -- has lost locks.
-  -- The counts of 0 stand for a marker from the start of this process.
+  -- has lost locks. With counts of 0, the call tests for any flush and any import since this
+  -- process started.
   -- model: marker/witness
   if may_have_missed_flush({flushes = 0, imports = 0}, texts.commandstats) then return '' end
   -- The marker identifies the last primary only if it has this server's previous replication ID.
