@@ -284,7 +284,7 @@ public sealed class EndpointTests
     [InlineData(LockScope.Action)]
     public async Task ALockOnAnEndpointThatAcceptsConnectionsStopsTheHost(LockScope scope)
     {
-        var settings = new LockAttribute("k") { Scope = scope };
+        var settings = new LockAttribute("k:{id}") { Scope = scope }; // Correcting this invalid name would not help.
         Func<IEndpointRouteBuilder, IEndpointConventionBuilder>[] maps =
         [
             routes => routes.MapHub<CounterHub>("/live"),

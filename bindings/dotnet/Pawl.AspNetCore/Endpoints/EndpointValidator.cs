@@ -1,7 +1,6 @@
 using System.Diagnostics.CodeAnalysis;
 using System.Reflection;
 using Microsoft.AspNetCore.Http;
-using Microsoft.AspNetCore.Http.Connections;
 using Microsoft.AspNetCore.Mvc.Controllers;
 using Microsoft.AspNetCore.Mvc.RazorPages;
 using Microsoft.AspNetCore.Routing;
@@ -33,7 +32,6 @@ internal static class EndpointValidator
             .Where(endpoint => endpoint.Metadata.GetMetadata<ISuppressMatchingMetadata>() is not { SuppressMatching: true })
             .ToList();
         endpoints.ForEach(RejectIgnoredAttribute);
-        endpoints.ForEach(RejectLockOnConnections);
 
         // Group the endpoints by lock. With conventional routing, one action has an endpoint for each route, and a
         // route value in its lock name only has to exist in one of them.
@@ -90,26 +88,6 @@ internal static class EndpointValidator
         {
             throw new InvalidOperationException(
                 $"[Lock] has no effect on '{endpoint.DisplayName}', which is not an action. Call WithLock instead.");
-        }
-    }
-
-    /// <summary>Throws if a lock is on a SignalR hub, Blazor Server or another connection handler.</summary>
-    /// <remarks>
-    /// These accept a connection in a pipeline of their own, where pawl can neither refuse it nor close it. It would
-    /// still be served after the maximum hold time, beside the next holder. ASP.NET Core maps two endpoints for each of
-    /// them, and adds a lock to both. Only the one that negotiates the transport has metadata that identifies it.
-    /// </remarks>
-    private static void RejectLockOnConnections(Endpoint endpoint)
-    {
-        if (endpoint is RouteEndpoint { RoutePattern.RawText: var negotiateRoute }
-            && endpoint.Metadata.GetMetadata<NegotiateMetadata>() is not null
-            && endpoint.Metadata.GetMetadata<ILockFilter>() is not null)
-        {
-            var route = negotiateRoute?[..negotiateRoute.LastIndexOf('/')];
-            throw new InvalidOperationException(
-                $"WithLock cannot protect '{route}', because its connections would outlast the lock. Remove WithLock from it,"
-                + " or map it outside the group that has the lock. Lock each message instead: in a hub method, call"
-                + " BindToScope and RunAndHoldAsync on IScopedLocks.");
         }
     }
 
