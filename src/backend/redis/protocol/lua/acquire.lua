@@ -22,7 +22,8 @@
 --   {PAWL_EMODE, now_us, the holders' mode, their limit}
 --   {error code, now_us}, {PAWL_ESERVER, now_us, message}
 --
--- Arguments are strings. Here and in the other scripts, "x + 0" converts one to a number.
+-- Arguments are strings. Here and in the other scripts, "x + 0" converts one to a number. The
+-- build replaces each "--@import" line with the named functions from lib/: see tools/embed.py.
 local n_requests = #ARGV - N_SHARED_ARGS
 -- The distance in KEYS from one request's keys to those of the next. If KEYS is too short for two
 -- locks, all requests use the same keys, and the distance is 0.
@@ -183,13 +184,14 @@ local function acquire(index)
     return replies[index]
   end
 
-  -- The request cannot have the lock now. Refuse it if it does not want to wait, or else queue it.
+  -- The request cannot have the lock now. Queue it, unless it has no subscriber.
   --@import next_expiry_ms, enqueue
   local lock_ttl_ms = next_expiry_ms(record)
   local foreign_ttl_ms = record.foreign and lock_ttl_ms or nil
   if subscriber == '' then
-    -- A client that wants to wait must first subscribe. It then sends this ticket as old_ticket, so
-    -- that it does not lose its place. The position only keeps the reply's layout that of QUEUED.
+    -- This is a try-lock, or a waiter whose client has not subscribed yet. Such a waiter repeats
+    -- the acquire with this ticket as old_ticket, and so keeps its place. The position only gives
+    -- the reply the same layout as QUEUED.
     return {PAWL_EBUSY, now_us, lock_ttl_ms, ticket, POSITION_NOT_FIRST, foreign_ttl_ms}
   end
   local was_empty, failure

@@ -303,6 +303,8 @@ local function start_recovery(marker, client, history, now_us)
   -- A cluster node with elapsed time was never promoted. Any other may have replaced a primary that
   -- is still serving, so find_cluster_start must choose the start.
   if client.in_cluster and elapsed_ms == 0 then marker.start = NOT_STARTED end
+  -- A lost marker knows no lease. The wait of at least 1 ms then only marks the recovery as
+  -- running, and advance_recovery extends it to the client's period.
   marker.wait = math.max(marker.wait, math.ceil(longest_lease_ms) + client.margin_ms, 1)
   -- marker.replid is still the stored one, and is false if there was no marker.
   marker.cause = marker.replid and RECOVERY_DATA_LOSS or RECOVERY_NO_MARKER
@@ -337,7 +339,8 @@ local function find_cluster_start(peers, noticed_us, margin_us, now_us)
     end
   end
   -- With own_vote 1, this node and the informed primaries must together be a majority. With
-  -- own_vote 0, the informed ones alone must be at least half of all primaries.
+  -- own_vote 0, the informed ones alone must be at least half of all primaries. A cluster with one
+  -- shard has no other primary to wait for.
   if 2 * n_informed + own_vote < n_primaries and n_primaries > 1 then return NOT_STARTED end
   -- The period starts when the old primary has had time to notice that it is cut off, and not
   -- before the failover was noticed. The majority may have replied only just now, so no more than

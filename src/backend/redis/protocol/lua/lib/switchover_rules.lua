@@ -132,6 +132,9 @@ end
 -- hold id, and no part of a lease. Whatever it discards may still be in use, and is then protected
 -- only by the recovery period, which must therefore not end early. own_holder is the caller's
 -- stored holder, or nil. holds and expires_ms are what the reclaim restores.
+--
+-- In a reclaim (reclaim.lua), a client restores its lock during a recovery. stale_holders are the
+-- stored holders that it removes as outdated. holds has the format of holder.holds (holder.lua).
 -- model: switchover/reclaim
 local function is_lossless_reclaim(stale_holders, own_holder, holds, expires_ms)
   for _, holder in ipairs(stale_holders) do
