@@ -47,6 +47,7 @@
 #include "util/timers.h"
 
 #define RELEASE_RETRY_MAX_NS (2000 * PAWLI_NS_PER_MS)
+#define RESTORE_RETRIES 8
 
 /* The state of a ballot (one hold id) on one node. It has two requests, so that the release can be
  * sent without waiting for the reply to the acquire. On a slow node, the lock is then free again
@@ -63,7 +64,8 @@ struct vote {
     /* A write got no reply and may still arrive, so the release must make the node reject the
      * id. */
     bool tombstone;
-    bool counted; /* this node is already counted in the release's tally */
+    bool counted;             /* this node is already counted in the release's tally */
+    unsigned n_busy_restores; /* restores that found a competitor's vote on this node */
     char sibling_id[PAWLI_ID_LEN + 1];
 };
 
@@ -252,6 +254,23 @@ static struct pawli_request request_for(const struct pawli_ballot *ballot, unsig
 
 /* ---- Acquire ---- */
 
+/* Returns whether a granted ballot should soon restore its hold on the node that has just replied
+ * to @req. That is so if the node has refused the acquire, or granted another token.
+ *
+ * A restore can also find the vote of a competitor that is still retrying, and will release it
+ * soon. Without another restore, the lock would keep a bare majority until its next renewal, and
+ * one crash would end it. The retries are limited, because a dead competitor releases nothing. */
+static bool should_restore_soon(struct vote *vote, const struct pawli_request *req)
+{
+    const struct pawli_reply *reply = &req->reply;
+
+    if (req->vote.action == PAWLI_VOTE_RESTORE)
+        return reply->code == PAWL_EBUSY && reply->token != 0 &&
+               ++vote->n_busy_restores <= RESTORE_RETRIES;
+    return !pawli_is_error(reply->code) &&
+           (reply->code != 0 || reply->token != vote->ballot->token);
+}
+
 static void on_write_reply(struct pawli_request *req)
 {
     struct vote *vote = PAWLI_CONTAINER(req, struct vote, write);
@@ -277,8 +296,7 @@ static void on_write_reply(struct pawli_request *req)
         ballot->events->voted(ballot->hold, vote->voter, reply);
     else if (ballot->state == RELEASING)
         send_release(vote);
-    else if (ballot->state == GRANTED && req->vote.action != PAWLI_VOTE_RESTORE &&
-             !pawli_is_error(reply->code) && (reply->code != 0 || reply->token != ballot->token))
+    else if (ballot->state == GRANTED && should_restore_soon(vote, req))
         set_timer(ballot, PAWLI_STRAGGLER_NS);
     ballot_unref(ballot);
 }

@@ -444,6 +444,37 @@ CASE(bare_majority_is_repaired)
     }
 }
 
+/* Returns how often the client looks for a missing node until it stops. */
+static int count_repairs(int n_max)
+{
+    int n = 0;
+
+    for (; n < n_max; n++) {
+        advance_ms(STRAGGLER_MS);
+        if (strcmp(pending(), "||") == 0)
+            break;
+        deliver_all();
+    }
+    return n;
+}
+
+CASE(repair_is_repeated_until_a_competitor_has_released_its_vote)
+{
+    occupy("c");
+    hold();
+    assert_int_equal(count_repairs(3), 3);
+    run_on("c", "DEL k");
+    assert_int_equal(count_repairs(100), 1);
+    assert_copies("abc");
+}
+
+CASE(repair_gives_up_on_a_vote_that_is_never_released)
+{
+    occupy("c");
+    hold();
+    assert_int_equal(count_repairs(100), 9);
+}
+
 CASE(late_vote_that_disagrees_about_the_token_is_repaired)
 {
     struct lock *lock = acquire(0);
@@ -1409,6 +1440,8 @@ int main(void)
         TEST(try_and_short_wait_search_for_servers_for_a_limited_time),
         TEST(timeout_reports_busy_only_if_a_majority_still_replies),
         TEST(bare_majority_is_repaired),
+        TEST(repair_is_repeated_until_a_competitor_has_released_its_vote),
+        TEST(repair_gives_up_on_a_vote_that_is_never_released),
         TEST(late_vote_that_disagrees_about_the_token_is_repaired),
         TEST(repair_is_not_attempted_without_a_chance),
         TEST(minority_does_not_restore_a_lost_lock),
