@@ -87,6 +87,9 @@ class Cost(harness.Case):
         client.release("first")  # loads the script
         client.got("h")
         self.acq_queued(client, "w")
+        # A release names only a waiter that its client knows to be queued. The reply to this query
+        # arrives after the one that says so.
+        client.await_waiters(1)
         old_holds = redis_format.hold_ids(self.db.command, "k")
 
         def drop_requests_after_the_handoff(_number, to_server, data):
