@@ -88,7 +88,8 @@ local function acquire(index)
   -- with as few commands as possible. Each path checks that the lock and the queue exist, so a
   -- count of two keys proves that there are no tombstones. A waiter with an old ticket or a latency
   -- needs a heartbeat record, and one that polls needs its position, so they take the full path.
-  -- The fast paths must give the same results as the full rules, and change together with them.
+  -- The fast paths must change together with the full rules. They do not repair the lock's TTL or
+  -- check the queue's format version. The waiter's first heartbeat does both.
   local polls = string.sub(subscriber, 1, 1) == POLLING_PREFIX
   local may_join_quickly = n_existing_keys == 2 and subscriber ~= '' and old_ticket == '0' and
                            latency_us == '0' and not polls

@@ -95,7 +95,7 @@ for i = 1, n_requests do
     local until_us = math.max(tombstone_until_us, recovery_end_us or 0)
     local tombstone_err =
       write_tombstone(tombstones, parse_hold(ARGV[i + N_SHARED_ARGS]).id, until_us, now_us)
-    -- PAWL_ESERVER means that nothing has changed, so report it only if no hold was released.
+    -- PAWL_ESERVER means that the release has failed, so report it only if no hold was released.
     if code == PAWL_ENOTHELD then err = tombstone_err end
   end
   -- During a recovery, the server may not know this hold because it has lost its data. Nobody else

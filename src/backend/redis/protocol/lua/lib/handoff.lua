@@ -165,8 +165,8 @@ end
 -- only obstacle, the third result is the first waiter that was left out.
 --
 -- Each waiter is a parsed hold with two more fields: entry, its queue entry, and is_successor. Its
--- ttl_ms is the TTL to grant, which is provisional except for a successor. Clients never name a
--- reader as a successor.
+-- ttl_ms is the TTL to grant, which is provisional except for a successor. A release can also name
+-- a reader as its successor, but this function ignores that.
 local function list_admissible_waiters(context, record, n_max)
   -- planned is the record as it would be after the grants to the waiters that are listed so far.
   local waiters, planned = {}, record

@@ -68,8 +68,8 @@ local function sweep_dead_waiters(context)
 end
 
 -- At most once per SWEEP_INTERVAL_MS, renews the queue's TTL and removes the waiters of dead
--- clients. The remaining TTL shows when this was last done. enqueue_behind_others repeats that
--- test, and must change together with it.
+-- clients. The remaining TTL shows when this was last done. enqueue_behind_others repeats the
+-- lower limit of that test, and must change together with it.
 local function maintain_queue(context)
   local ttl_ms = redis.call('PTTL', context.queue)
   if ttl_ms > QUEUE_TTL_MS - SWEEP_INTERVAL_MS and ttl_ms <= QUEUE_TTL_MS then return end

@@ -1,8 +1,8 @@
 -- Helpers for Redis commands.
 --
 -- Redis does not roll back a script that fails. The scripts therefore make their first write with
--- redis.pcall and return {PAWL_ESERVER, now_us, message}, which tells the client that nothing
--- changed. renew, force and reclaim can also send that reply after a first write has succeeded. At
+-- redis.pcall and return {PAWL_ESERVER, now_us, message}, which tells the client that the
+-- request has failed. Earlier writes of the same call remain, such as a raised token counter. At
 -- maxmemory, Redis accepts a write that needs memory only after another write, so scripts that must
 -- still work there start with a deletion or PEXPIRE.
 --
