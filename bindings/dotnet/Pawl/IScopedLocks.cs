@@ -71,10 +71,15 @@ public interface IScopedLocks
     /// This overload returns the work's result. It is built on the overload without a result, so a mock only needs to
     /// set up that one.
     /// </remarks>
+    /// <exception cref="ArgumentException">
+    /// The work's result is a task or another of .NET's awaitables, as in <c>async ct => WorkAsync(ct)</c>, which lacks
+    /// an await. The lock is not acquired.
+    /// </exception>
     sealed async Task<T> RunAndHoldAsync<T>(LockRequest request, Func<CancellationToken, Task<T>> work,
         TimeSpan? timeout = null, CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(work);
+        WorkResult<T>.ThrowIfAwaitable();
         T result = default!;
         await RunAndHoldAsync(request, StoreResultAsync, timeout, cancellationToken).ConfigureAwait(false);
         return result;
@@ -97,13 +102,14 @@ public interface IScopedLocks
     /// This overload returns the work's result. It is built on the overload without a result, so a mock only needs to
     /// set up that one.
     /// </remarks>
-    /// <exception cref="ArgumentException">The work returns a task.</exception>
+    /// <exception cref="ArgumentException">
+    /// The work returns a task or another of .NET's awaitables. The lock is not acquired.
+    /// </exception>
     sealed T RunAndHold<T>(LockRequest request, Func<CancellationToken, T> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(work);
-        if (typeof(T).Namespace == typeof(Task).Namespace && !typeof(T).IsEnum)
-            throw new ArgumentException("The work returns a task, which RunAndHold would not await. Call RunAndHoldAsync.", nameof(work));
+        WorkResult<T>.ThrowIfAwaitable("Call RunAndHoldAsync, and await the task inside the work.");
         T result = default!;
         RunAndHold(request, StoreResult, timeout, cancellationToken);
         return result;

@@ -22,11 +22,16 @@ public static class LockProviderExtensions
     /// </exception>
     /// <exception cref="LockBusyException">Another owner held the lock for the whole timeout.</exception>
     /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
+    /// <exception cref="ArgumentException">
+    /// The work's result is a task or another of .NET's awaitables, as in <c>async ct => WorkAsync(ct)</c>, which lacks
+    /// an await. The lock is not acquired.
+    /// </exception>
     public static async Task<T> RunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(work);
+        WorkResult<T>.ThrowIfAwaitable();
         // Do not add ConfigureAwait(false): the application's work must run in the caller's synchronization context.
         var handle = await locks.AcquireAsync(request, timeout, cancellationToken);
         return await RunAndReleaseAsync(handle, work, cancellationToken).ConfigureAwait(false);
@@ -59,11 +64,16 @@ public static class LockProviderExtensions
     /// <returns>Whether the work ran, and its result if it has one. It does not run if the lock is busy.</returns>
     /// <exception cref="LockLostException">The lock ended before the work did.</exception>
     /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
+    /// <exception cref="ArgumentException">
+    /// The work's result is a task or another of .NET's awaitables, as in <c>async ct => WorkAsync(ct)</c>, which lacks
+    /// an await. The lock is not acquired.
+    /// </exception>
     public static async Task<(bool Ran, T? Result)> TryRunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan timeout = default,
         CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(work);
+        WorkResult<T>.ThrowIfAwaitable();
         var handle = await locks.TryAcquireAsync(request, timeout, cancellationToken);
         return handle is null ? default : (true, await RunAndReleaseAsync(handle, work, cancellationToken).ConfigureAwait(false));
     }

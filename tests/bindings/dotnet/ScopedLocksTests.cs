@@ -120,14 +120,14 @@ public sealed class ScopedLocksTests : IDisposable
     public async Task AScopeThatAJobsWorkCreatesWaitsForTheEndOfThatJob()
     {
         await using var inner = services.CreateAsyncScope();
-        Task background;
+        Task background = null!;
         await using (var job = services.CreateAsyncScope())
         {
-            background = await job.Locks.RunAndHoldAsync("k", async _ =>
+            await job.Locks.RunAndHoldAsync("k", async _ =>
             {
                 Assert.Contains("its own request or job", (await Assert.ThrowsAsync<LockBusyException>(() => inner.Locks.HoldAsync("k", Short))).Message);
                 Assert.False(await inner.Locks.RunAndHoldAsync("other", _ => Store.CanEnter("k", Short)));
-                return inner.Locks.HoldAsync("k");
+                background = inner.Locks.HoldAsync("k");
             });
             await Store.Queued("k", 1);
         }
