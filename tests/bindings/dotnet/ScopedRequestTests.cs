@@ -1,5 +1,9 @@
+using System.Net;
+using System.Net.WebSockets;
+using System.Text;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
+using Microsoft.AspNetCore.Server.Kestrel.Core;
 using Microsoft.Extensions.DependencyInjection;
 using Pawl.AspNetCore;
 
@@ -271,8 +275,52 @@ public sealed class ScopedRequestTests
                 await message.Locks.HoldAsync("k");
             free.SetResult(await app.Locks.CanEnter("k"));
         };
-        using var socket = new System.Net.WebSockets.ClientWebSocket();
+        using var socket = new ClientWebSocket();
         await socket.ConnectAsync(new($"ws://{app.Client.BaseAddress!.Authority}"), app.Client, default);
         Assert.True(await free.Task.WaitAsync(Long));
+    }
+
+    [Theory, InlineData(HttpProtocols.Http1), InlineData(HttpProtocols.Http2)]
+    public async Task AHubCannotAcceptAWebSocketUnderALockOfMiddleware(HttpProtocols protocol)
+    {
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(NewMemoryUrl())
+                .Configure<KestrelServerOptions>(server => server.ConfigureEndpointDefaults(port => port.Protocols = protocol))
+                .AddSignalR(),
+            host => host.MapHub<CounterHub>("/hub"));
+        Assert.Null(await Record.ExceptionAsync(GreetHubAsync));
+
+        app.Work.Middleware = LockRequestAsync;
+        Assert.IsType<WebSocketException>(await Record.ExceptionAsync(GreetHubAsync));
+        await app.ReleasedAsync();
+
+        async Task GreetHubAsync()
+        {
+            using var timeout = new CancellationTokenSource(Long);
+            using var socket = new ClientWebSocket();
+            socket.Options.HttpVersion = protocol == HttpProtocols.Http2 ? HttpVersion.Version20 : HttpVersion.Version11;
+            socket.Options.HttpVersionPolicy = HttpVersionPolicy.RequestVersionExact;
+            await socket.ConnectAsync(new($"ws://{app.Client.BaseAddress!.Authority}/hub"), app.Client, timeout.Token);
+            var greeting = Encoding.UTF8.GetBytes("""{"protocol":"json","version":1}""" + '\x1e');
+            await socket.SendAsync(greeting, WebSocketMessageType.Text, true, timeout.Token);
+            await socket.ReceiveAsync(new byte[100], timeout.Token);
+        }
+    }
+
+    [Fact]
+    public async Task AStrayUpgradeHeaderDoesNotMakeALockedRequestAWebSocket()
+    {
+        await using var app = await WebApp.StartAsync(
+            configure: host => host.MapGet("kind", (HttpContext http) => http.WebSockets.IsWebSocketRequest ? "socket" : "plain"));
+        app.Work.Middleware = LockRequestAsync;
+        app.Client.DefaultRequestHeaders.Add("Connection", "Upgrade");
+        app.Client.DefaultRequestHeaders.Add("Upgrade", "websocket");
+        Assert.Equal("plain", await app.Client.GetStringAsync("/kind"));
+    }
+
+    private static async Task LockRequestAsync(HttpContext http, Func<Task> next)
+    {
+        await http.Locks.HoldAsync("device");
+        await next();
     }
 }

@@ -1,7 +1,11 @@
 using System.Net.WebSockets;
+using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
+using Microsoft.AspNetCore.WebSockets;
 using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Logging.Abstractions;
+using Microsoft.Extensions.Options;
 
 namespace Pawl.AspNetCore;
 
@@ -26,6 +30,9 @@ namespace Pawl.AspNetCore;
 /// </remarks>
 internal sealed class RequestLockSet : LockSet
 {
+    private static readonly WebSocketMiddleware WebSocketDetector =
+        new(_ => Task.CompletedTask, Options.Create(new WebSocketOptions()), NullLoggerFactory.Instance);
+
     // The server reuses an HttpContext for later requests. Code that can run in a background task must therefore hold
     // StateLock and check HasEnded before it uses this field.
     private readonly HttpContext http;
@@ -73,8 +80,6 @@ internal sealed class RequestLockSet : LockSet
 
     // The set does not keep a lock with LockScope.Action, but a commit in the endpoint or a filter relies on it too.
     protected override IEnumerable<KeptLock> LocksInUse => watches.Select(watch => watch.Lock);
-
-    private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
 
     public static RequestLockSet Of(HttpContext http) => http.Features.Get<RequestLockSet>()
         ?? throw new InvalidOperationException(
@@ -394,9 +399,22 @@ internal sealed class RequestLockSet : LockSet
     {
         lock (StateLock)
         {
-            if (!HasEnded && IsWebSocket)
+            if (!HasEnded && IsWebSocketRequest())
                 http.Features.Set<IHttpWebSocketFeature>(new RefusedWebSocket(request));
         }
+    }
+
+    /// <summary>Returns true if the request is a WebSocket handshake, even if <c>UseWebSockets</c> has not run yet.</summary>
+    /// <remarks>
+    /// A SignalR hub calls <c>UseWebSockets</c> inside its own pipeline, after middleware may have acquired a lock. So
+    /// run the same middleware here, on a copy of the request's features. The hub's own call keeps a
+    /// <see cref="RefusedWebSocket"/> that it finds.
+    /// </remarks>
+    private bool IsWebSocketRequest()
+    {
+        var copy = new DefaultHttpContext(new FeatureCollection(http.Features));
+        _ = WebSocketDetector.Invoke(copy); // completes synchronously
+        return copy.WebSockets.IsWebSocketRequest;
     }
 
     /// <summary>
