@@ -37,6 +37,8 @@ _LOG_KINDS = {
     for name, value in vars(native).items()
     if name.startswith("LOG_KIND_")
 }
+# Only for the log. An exception reaches work that is still running, so it needs no such advice.
+_MISSED_RELEASE_ADVICE = "if the work has ended, it did not call release(): use a `with` block"
 # Blocking waits wake up this often to let Python handle signals. On Windows, Ctrl-C does not
 # interrupt a wait.
 SIGNAL_CHECK_S = 0.2
@@ -224,7 +226,7 @@ class Connection:
     def _log(self, _: None, level: int, kind: int, line: bytes) -> None:
         text = line.decode(errors="replace")
         if kind in (native.LOG_KIND_MAX_HOLD_NEAR, native.LOG_KIND_MAX_HOLD_LOST):
-            text += f"; {MAX_HOLD_ADVICE}"
+            text += f"; {_MISSED_RELEASE_ADVICE}; {MAX_HOLD_ADVICE}"
         log = functools.partial(
             logger.log,
             _LOG_LEVELS[level - native.LOG_ERROR],

@@ -137,6 +137,7 @@ public sealed class LossTests : IDisposable
         Assert.Equal([("MaxHoldNear", LogLevel.Warning), ("MaxHoldReached", LogLevel.Error)],
             log.Entries.Where(entry => entry.Text.Contains("hold time of 3 s") && entry.Text.Contains("raise MaxHold"))
                 .Select(entry => (entry.Event, entry.Level)));
+        Assert.All(log.Named("MaxHoldNear").Concat(log.Named("MaxHoldReached")), entry => Assert.Contains("await using", entry.Text));
         Assert.Contains("hold time of 3 s", Assert.Throws<LockLostException>(held.ThrowIfLost).Message);
     }
 

@@ -147,6 +147,20 @@ public sealed class ScopedLocksTests : IDisposable
         var logged = app.Log.Named("MaxHoldNear").Concat(app.Log.Named("MaxHoldReached")).Select(entry => entry.Text);
         Assert.All(logged.Append(lost.Message), text =>
             Assert.Equal((workHasReturned, !workHasReturned), (text.Contains("scope has not ended"), text.Contains("raise MaxHold"))));
+        Assert.DoesNotContain(logged, text => text.Contains("await using"));
+    }
+
+    [Fact]
+    public async Task AtTheMaximumHoldTheAdviceNamesAReentryThatWasNotDisposed()
+    {
+        await using var app = await WebApp.StartAsync();
+        await using (var scope = app.Host.Services.CreateAsyncScope())
+        {
+            await scope.Locks.RunAndHoldAsync(new("row") { MaxHold = Seconds(3) }, async _ =>
+                Assert.Equal(2, (await app.Locks.AcquireAsync("row")).HoldCount));
+        }
+        await Eventually(() => app.Log.Named("MaxHoldReached").Any());
+        Assert.Contains("await using", app.Log.Named("MaxHoldReached").Single().Text);
     }
 
     [Fact]

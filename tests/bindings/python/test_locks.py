@@ -205,6 +205,7 @@ def test_max_hold_is_announced_and_every_message_names_the_setting(redis, caplog
     messages = [*lines("max_hold_near"), *lines("max_hold_lost"), str(lost.value)]
     assert len(messages) == 3
     assert all("hold time of 2 s" in text and "raise max_hold" in text for text in messages)
+    assert ["release()" in text for text in messages] == [True, True, False]
 
 
 @pytest.mark.parametrize("no_limit", [None, math.inf])

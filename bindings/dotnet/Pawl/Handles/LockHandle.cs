@@ -105,17 +105,23 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
 
     /// <summary>
     /// Returns the advice to append to libpawl's warning that a lock is near its maximum hold time. The advice depends
-    /// on whether slow work or a long-lived scope is holding the lock.
+    /// on whether slow work, a long-lived scope or a missed release can be holding the lock.
     /// </summary>
     /// <remarks>
     /// The log line identifies the lock only by its quoted name, which starts with the client's prefix. So the handle
     /// is found by searching the line for its name followed by the closing quote.
     /// </remarks>
     public static string GetMaxHoldAdvice(NativeClient client, string line) =>
-        Active.Select(entry => entry.Value).Any(handle => handle.OutlivesWork && handle.Provider.Client == client
-            && handle.Request.NameArray.Any(name => line.Contains(name + '"')))
-            ? Log.LongScopeAdvice
-            : Log.SlowWorkAdvice;
+        ChooseLogAdvice([.. Active.Select(entry => entry.Value).Where(handle => handle.granted
+            && handle.Provider.Client == client && handle.Request.NameArray.Any(name => line.Contains(name + '"')))]);
+
+    // Unlike an exception, which reaches work that is still running, the log can also report a missed release.
+    private static string ChooseLogAdvice(LockHandle[] holders)
+    {
+        if (holders.Any(handle => handle.OutlivesWork))
+            return Log.LongScopeAdvice;
+        return holders.All(handle => handle.Frame is { IsReleasedByLockSet: true }) ? Log.SlowWorkAdvice : Log.MissedReleaseAdvice;
+    }
 
     /// <summary>
     /// Returns pawl's own handle behind an <see cref="ILockHandle"/>, or null for a mock. If a decorator has wrapped
@@ -348,7 +354,7 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         if (reason == LockLossReason.ProviderDisposed)
             provider.Logger.LockLeftToExpire(request.ToString());
         else if (reason == LockLossReason.MaxHold)
-            provider.Logger.MaxHoldReached(request.ToString(), FencingToken, maxHoldSeconds, MaxHoldAdvice);
+            provider.Logger.MaxHoldReached(request.ToString(), FencingToken, maxHoldSeconds, ChooseLogAdvice([this]));
         else
             provider.Logger.LockLost(request.ToString(), FencingToken, reason);
         provider.Telemetry.CountLoss(request, reason);

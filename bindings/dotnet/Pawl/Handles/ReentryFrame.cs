@@ -65,6 +65,12 @@ internal sealed class ReentryFrame
     }
 
     /// <summary>
+    /// True if a request or scope releases this frame's own handle. False for a re-entry that the application must
+    /// dispose, although that frame inherits <see cref="LockSet"/>.
+    /// </summary>
+    public bool IsReleasedByLockSet => lockSet is not null;
+
+    /// <summary>
     /// False if the lock belongs to another request or scope than the caller's. That scope may not have committed yet,
     /// so a caller that re-entered would read old data. A reader's lock protects no writes, so any scope may re-enter
     /// it.
