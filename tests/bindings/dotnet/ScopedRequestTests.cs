@@ -3,6 +3,7 @@ using System.Net.WebSockets;
 using System.Text;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
+using Microsoft.AspNetCore.Http.Features;
 using Microsoft.AspNetCore.Server.Kestrel.Core;
 using Microsoft.Extensions.DependencyInjection;
 using Pawl.AspNetCore;
@@ -316,6 +317,29 @@ public sealed class ScopedRequestTests
         app.Client.DefaultRequestHeaders.Add("Connection", "Upgrade");
         app.Client.DefaultRequestHeaders.Add("Upgrade", "websocket");
         Assert.Equal("plain", await app.Client.GetStringAsync("/kind"));
+    }
+
+    [Fact]
+    public async Task ALockBeforeUseWebSocketsKeepsItsCheckOfTheOrigin()
+    {
+        await using var app = await WebApp.StartAsync(configure: host => host
+            .Use(LockRequestAsync).UseWebSockets(new() { AllowedOrigins = { "https://shop.example" } }));
+        using var socket = new ClientWebSocket { Options = { CollectHttpResponseDetails = true } };
+        socket.Options.SetRequestHeader("Origin", "https://other.example");
+        await Assert.ThrowsAsync<WebSocketException>(
+            () => socket.ConnectAsync(new($"ws://{app.Client.BaseAddress!.Authority}/mvc/empty"), app.Client, default));
+        Assert.Equal(HttpStatusCode.Forbidden, socket.HttpStatusCode);
+    }
+
+    [Fact]
+    public async Task ALockedRequestCanUpgradeToAnotherProtocol()
+    {
+        await using var app = await WebApp.StartAsync(configure: host => host
+            .Use(LockRequestAsync).Run(http => http.Features.GetRequiredFeature<IHttpUpgradeFeature>().UpgradeAsync()));
+        app.Client.DefaultRequestHeaders.Add("Connection", "Upgrade");
+        app.Client.DefaultRequestHeaders.Add("Upgrade", "other");
+        using var response = await app.Client.GetAsync("/", HttpCompletionOption.ResponseHeadersRead);
+        Assert.Equal(HttpStatusCode.SwitchingProtocols, response.StatusCode);
     }
 
     private static async Task LockRequestAsync(HttpContext http, Func<Task> next)

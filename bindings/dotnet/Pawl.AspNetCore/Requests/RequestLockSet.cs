@@ -1,11 +1,7 @@
 using System.Net.WebSockets;
-using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
-using Microsoft.AspNetCore.WebSockets;
 using Microsoft.Extensions.DependencyInjection;
-using Microsoft.Extensions.Logging.Abstractions;
-using Microsoft.Extensions.Options;
 
 namespace Pawl.AspNetCore;
 
@@ -30,9 +26,6 @@ namespace Pawl.AspNetCore;
 /// </remarks>
 internal sealed class RequestLockSet : LockSet
 {
-    private static readonly WebSocketMiddleware WebSocketDetector =
-        new(_ => Task.CompletedTask, Options.Create(new WebSocketOptions()), NullLoggerFactory.Instance);
-
     // The server reuses an HttpContext for later requests. Code that can run in a background task must therefore hold
     // StateLock and check HasEnded before it uses this field.
     private readonly HttpContext http;
@@ -80,6 +73,8 @@ internal sealed class RequestLockSet : LockSet
 
     // The set does not keep a lock with LockScope.Action, but a commit in the endpoint or a filter relies on it too.
     protected override IEnumerable<KeptLock> LocksInUse => watches.Select(watch => watch.Lock);
+
+    private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
 
     public static RequestLockSet Of(HttpContext http) => http.Features.Get<RequestLockSet>()
         ?? throw new InvalidOperationException(
@@ -399,23 +394,24 @@ internal sealed class RequestLockSet : LockSet
     {
         lock (StateLock)
         {
-            if (!HasEnded && IsWebSocketRequest())
+            if (HasEnded)
+                return;
+            // UseWebSockets may not have run yet: a SignalR hub calls it inside its own pipeline. In that case, guard the
+            // server's feature through which it will accept the socket. Do not install RefusedWebSocket early, because
+            // UseWebSockets would then skip its check of the allowed origins.
+            if (IsWebSocket)
                 http.Features.Set<IHttpWebSocketFeature>(new RefusedWebSocket(request));
+            else if (http.Features.Get<IHttpUpgradeFeature>() is { IsUpgradableRequest: true } upgrade)
+                http.Features.Set<IHttpUpgradeFeature>(new GuardedUpgrade(this, request, upgrade));
+            else if (http.Features.Get<IHttpExtendedConnectFeature>() is { IsExtendedConnect: true } connect)
+                http.Features.Set<IHttpExtendedConnectFeature>(new GuardedConnect(this, request, connect));
         }
     }
 
-    /// <summary>Returns true if the request is a WebSocket handshake, even if <c>UseWebSockets</c> has not run yet.</summary>
-    /// <remarks>
-    /// A SignalR hub calls <c>UseWebSockets</c> inside its own pipeline, after middleware may have acquired a lock. So
-    /// run the same middleware here, on a copy of the request's features. The hub's own call keeps a
-    /// <see cref="RefusedWebSocket"/> that it finds.
-    /// </remarks>
-    private bool IsWebSocketRequest()
-    {
-        var copy = new DefaultHttpContext(new FeatureCollection(http.Features));
-        _ = WebSocketDetector.Invoke(copy); // completes synchronously
-        return copy.WebSockets.IsWebSocketRequest;
-    }
+    private static InvalidOperationException CreateWebSocketException(LockRequest request) => new(
+        $"Lock '{Printable.Escape(request.ToString())}' lasts for the whole request, so it would last as long as the WebSocket. Set"
+        + " Scope = LockScope.Action, and accept the WebSocket in the endpoint's result. For IScopedLocks, create"
+        + " a scope for each message, and call BindToScope on it.");
 
     /// <summary>
     /// Tracks one lock whose loss fails the request, and whether that loss has been thrown to the application.
@@ -440,9 +436,24 @@ internal sealed class RequestLockSet : LockSet
     {
         public bool IsWebSocketRequest => true;
 
-        public Task<WebSocket> AcceptAsync(WebSocketAcceptContext context) => throw new InvalidOperationException(
-            $"Lock '{Printable.Escape(request.ToString())}' lasts for the whole request, so it would last as long as the WebSocket. Set"
-            + " Scope = LockScope.Action, and accept the WebSocket in the endpoint's result. For IScopedLocks, create"
-            + " a scope for each message, and call BindToScope on it.");
+        public Task<WebSocket> AcceptAsync(WebSocketAcceptContext context) => throw CreateWebSocketException(request);
+    }
+
+    /// <summary>Refuses a WebSocket over HTTP/1.1, and allows an upgrade to any other protocol.</summary>
+    private sealed class GuardedUpgrade(RequestLockSet locks, LockRequest request, IHttpUpgradeFeature server) : IHttpUpgradeFeature
+    {
+        public bool IsUpgradableRequest => true;
+
+        public Task<Stream> UpgradeAsync() => locks.IsWebSocket ? throw CreateWebSocketException(request) : server.UpgradeAsync();
+    }
+
+    /// <summary>Refuses a WebSocket over HTTP/2, and allows an extended CONNECT for any other protocol.</summary>
+    private sealed class GuardedConnect(RequestLockSet locks, LockRequest request, IHttpExtendedConnectFeature server)
+        : IHttpExtendedConnectFeature
+    {
+        public bool IsExtendedConnect => true;
+        public string? Protocol => server.Protocol;
+
+        public ValueTask<Stream> AcceptAsync() => locks.IsWebSocket ? throw CreateWebSocketException(request) : server.AcceptAsync();
     }
 }
