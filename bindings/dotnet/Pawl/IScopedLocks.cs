@@ -73,7 +73,7 @@ public interface IScopedLocks
     /// </remarks>
     /// <exception cref="ArgumentException">
     /// The work's result is a task or another of .NET's awaitables, as in <c>async ct => WorkAsync(ct)</c>, which lacks
-    /// an await. The lock is not acquired.
+    /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. The lock is not acquired.
     /// </exception>
     sealed async Task<T> RunAndHoldAsync<T>(LockRequest request, Func<CancellationToken, Task<T>> work,
         TimeSpan? timeout = null, CancellationToken cancellationToken = default)

@@ -24,7 +24,7 @@ public static class LockProviderExtensions
     /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
     /// <exception cref="ArgumentException">
     /// The work's result is a task or another of .NET's awaitables, as in <c>async ct => WorkAsync(ct)</c>, which lacks
-    /// an await. The lock is not acquired.
+    /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. The lock is not acquired.
     /// </exception>
     public static async Task<T> RunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan? timeout = null,
@@ -66,7 +66,7 @@ public static class LockProviderExtensions
     /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
     /// <exception cref="ArgumentException">
     /// The work's result is a task or another of .NET's awaitables, as in <c>async ct => WorkAsync(ct)</c>, which lacks
-    /// an await. The lock is not acquired.
+    /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. The lock is not acquired.
     /// </exception>
     public static async Task<(bool Ran, T? Result)> TryRunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan timeout = default,

@@ -37,8 +37,9 @@ _LOG_KINDS = {
     for name, value in vars(native).items()
     if name.startswith("LOG_KIND_")
 }
-# Only for the log. An exception reaches work that is still running, so it needs no such advice.
-_MISSED_RELEASE_ADVICE = "if the work has ended, it did not call release(): use a `with` block"
+# Only the log gives this advice. Code that gets LockLost is still running, so it has not missed its
+# release.
+_MISSED_RELEASE_ADVICE = "if the work has already ended, release() was not called: use `with`"
 # Blocking waits wake up this often to let Python handle signals. On Windows, Ctrl-C does not
 # interrupt a wait.
 SIGNAL_CHECK_S = 0.2

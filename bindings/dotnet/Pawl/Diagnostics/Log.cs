@@ -10,7 +10,7 @@ internal static partial class Log
     public const string SlowWorkAdvice =
         "For longer work, raise MaxHold in the LockRequest, in PawlOptions or in a scheduled job's options, or MaxHoldSeconds in [Lock]";
     public const string MissedReleaseAdvice =
-        "If the work has ended, its handle was not disposed: acquire the lock with 'await using'. " + SlowWorkAdvice;
+        "If the work has already ended, the lock was never released: dispose its handle with 'await using'. " + SlowWorkAdvice;
     public const string LongScopeAdvice = "Its scope has not ended, and IScopedLocks holds a lock until then. Create a scope"
         + " for each job, row or event, and call BindToScope on it";
 

@@ -115,7 +115,8 @@ internal sealed partial class LockHandle(LockProvider provider, LockRequest requ
         ChooseLogAdvice([.. Active.Select(entry => entry.Value).Where(handle => handle.granted
             && handle.Provider.Client == client && handle.Request.NameArray.Any(name => line.Contains(name + '"')))]);
 
-    // Unlike an exception, which reaches work that is still running, the log can also report a missed release.
+    // Only the log names a missed release. Code that gets a LockLostException is still running, so it has not missed
+    // its release. A lock that is not reentrant has no frame, so pawl cannot tell who releases it.
     private static string ChooseLogAdvice(LockHandle[] holders)
     {
         if (holders.Any(handle => handle.OutlivesWork))
