@@ -335,7 +335,7 @@ public sealed class ScopedRequestTests
     public async Task ALockedRequestCanUpgradeToAnotherProtocol()
     {
         await using var app = await WebApp.StartAsync(configure: host => host
-            .Use(LockRequestAsync).Run(http => http.Features.GetRequiredFeature<IHttpUpgradeFeature>().UpgradeAsync()));
+            .Use(LockRequestAsync).Run(async http => await http.Features.GetRequiredFeature<IHttpUpgradeFeature>().UpgradeAsync()));
         app.Client.DefaultRequestHeaders.Add("Connection", "Upgrade");
         app.Client.DefaultRequestHeaders.Add("Upgrade", "other");
         using var response = await app.Client.GetAsync("/", HttpCompletionOption.ResponseHeadersRead);

@@ -22,10 +22,10 @@ public sealed class WorkResultTests : IDisposable
         await AssertRefused(Task.FromResult(1));
         await AssertRefused(ValueTask.CompletedTask);
         await AssertRefused(ValueTask.FromResult(1));
-        await AssertRefused(Task.CompletedTask.ConfigureAwait(false));
-        await AssertRefused(Task.FromResult(1).ConfigureAwait(false));
-        await AssertRefused(ValueTask.CompletedTask.ConfigureAwait(false));
-        await AssertRefused(ValueTask.FromResult(1).ConfigureAwait(false));
+        await AssertRefused(Task.CompletedTask.ConfigureAwait(true));
+        await AssertRefused(Task.FromResult(1).ConfigureAwait(true));
+        await AssertRefused(ValueTask.CompletedTask.ConfigureAwait(true));
+        await AssertRefused(ValueTask.FromResult(1).ConfigureAwait(true));
         await AssertRefused(Task.Yield());
         await AssertRefused<ValueTask?>(ValueTask.CompletedTask); // the result of service?.WorkAsync()
 
