@@ -152,7 +152,8 @@ void expect_loss(struct pawl_lock *lock, struct events *events, int reason)
     EXPECT(events->last[PAWL_EVENT_LOST], reason);
     EXPECT(pawl_lock_check(lock), reason);
     assert_int_equal(pawl_lock_remaining_ms(lock), 0);
-    assert_true(fd_readable(pawl_lock_fd(lock)));
+    /* On Windows, a loopback datagram makes the descriptor readable, and it can arrive late. */
+    EVENTUALLY(TIMEOUT_MS, fd_readable(pawl_lock_fd(lock)));
 }
 
 void expect_lost_before_next_grant(struct pawl_lock *old, struct events *events, int reason)

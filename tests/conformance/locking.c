@@ -117,7 +117,7 @@ TEST(closing_a_client_releases_its_locks)
 
     assert_false(fd_readable(fd));
     pawl_client_close(client);
-    assert_true(fd_readable(fd));
+    EVENTUALLY(TIMEOUT_MS, fd_readable(fd));
     EXPECT(try_acquire(client_b, options_for(NULL)), PAWL_OK);
     EXPECT(pawl_lock_check(inner), PAWL_ECLOSED);
     EXPECT(pawl_lock_extend(inner, 1000), PAWL_ECLOSED);
