@@ -1,6 +1,7 @@
 using System.Diagnostics;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Connections.Features;
+using Microsoft.AspNetCore.Hosting;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
 using Microsoft.Extensions.DependencyInjection;
@@ -131,6 +132,41 @@ public sealed class RepeatTests
         Assert.Equal((1, 1), (runs, app.Log.Named("ReplyCutOff").Count()));
     }
 
+    [Theory]
+    [InlineData("/minimal/empty", "rethrows")]
+    [InlineData("/mvc/empty", "swallows")]
+    [InlineData("/mvc/empty", "sets the status")]
+    [InlineData("/mvc/events", "sets the status")]
+    public async Task OnIisAStartedReplyIsCutOffOnlyIfItsLockIsLost(string path, string errorHandler)
+    {
+        await using var app = await WebApp.StartAsync(services =>
+            services.AddPawl(NewMemoryUrl()).Insert(0, ServiceDescriptor.Singleton<IStartupFilter>(new LikeIis())));
+        app.Work.Middleware = async (http, next) =>
+        {
+            try
+            {
+                await next();
+            }
+            catch (LockLostException) when (errorHandler != "rethrows")
+            {
+                if (errorHandler == "sets the status")
+                    http.Response.StatusCode = 500; // throws, because the response has started
+            }
+        };
+        app.Work.Run = (http, ct) => http.Response.StartAsync(ct);
+        Assert.Equal((200, true), await PostOnReusedConnectionAsync(app, path));
+
+        var runs = 0;
+        app.Work.Filter = async (http, _) =>
+        {
+            runs++;
+            await http.Response.StartAsync(); // sends nothing yet
+            await app.LoseAsync(http);
+        };
+        Assert.Equal((200, false), await PostOnReusedConnectionAsync(app, path));
+        Assert.Equal((1, 1), (runs, app.Log.Named("ReplyCutOff").Count()));
+    }
+
     [Theory, MemberData(nameof(Styles))]
     public async Task WithAMinimumHoldADisconnectCancelsNeitherTheWorkNorTheCommit(string style)
     {
@@ -181,5 +217,27 @@ public sealed class RepeatTests
             host => host.UseRequestTimeouts());
         app.Work.Run = (_, ct) => Task.Delay(Long, ct);
         Assert.Equal(504, (await app.PostAsync($"{style}/once/1")).Status);
+    }
+
+    /// <summary>
+    /// Makes Kestrel imitate the in-process server of IIS, which needs Windows. That server has server variables, and
+    /// completes a started HTTP/1.1 response normally after an exception.
+    /// </summary>
+    private sealed class LikeIis : IStartupFilter, IServerVariablesFeature
+    {
+        public string? this[string variableName]
+        {
+            get => null;
+            set => throw new NotSupportedException();
+        }
+
+        public Action<IApplicationBuilder> Configure(Action<IApplicationBuilder> next) => app => next(app.Use(ServeAsync));
+
+        private async Task ServeAsync(HttpContext http, RequestDelegate pipeline)
+        {
+            http.Features.Set<IServerVariablesFeature>(this);
+            if (await Record.ExceptionAsync(() => pipeline(http)) is { } error && !http.Response.HasStarted)
+                throw error;
+        }
     }
 }

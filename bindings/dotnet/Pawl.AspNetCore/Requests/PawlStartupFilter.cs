@@ -77,7 +77,7 @@ internal sealed class PawlStartupFilter : IStartupFilter
             if (failure is null && locks.AreHeld && !http.Response.HasStarted)
                 await starting.RunAsync();
         }
-        catch (Exception error) when (error is PawlException || locks.AreHeld)
+        catch (Exception error) when (error is PawlException || locks.AreHeld || locks.LateFailure is not null)
         {
             failure = locks.TakeLoss(error) ?? error;
         }
@@ -98,14 +98,20 @@ internal sealed class PawlStartupFilter : IStartupFilter
             await problem.ExecuteAsync(http);
             return;
         }
-        if (http.Response.HasStarted && failure is PawlException late)
-            await PrepareCutOffAsync(http, late);
+        var lockFailure = failure as PawlException;
+        // An error handler that sets the status of a started response throws, and that exception replaces the lock's.
+        // On IIS, the response would then look complete although its lock has failed.
+        if (IisCompletesFailedResponse(http))
+            lockFailure ??= locks.LateFailure;
+        if (http.Response.HasStarted && lockFailure is not null)
+            await PrepareCutOffAsync(http, lockFailure);
         ExceptionDispatchInfo.Throw(failure);
     }
 
     /// <summary>
     /// Logs and flushes a response that had already started when its lock failed. The caller then throws, which makes
-    /// the server end the response without its last chunk, so the client sees that it is incomplete.
+    /// the server end the response without its last chunk, so the client sees that it is incomplete. Where an exception
+    /// is not enough, this method resets the connection.
     /// </summary>
     /// <remarks>
     /// Aborting the connection at once would discard the buffered bytes. A client that receives no byte on a reused
@@ -117,11 +123,20 @@ internal sealed class PawlStartupFilter : IStartupFilter
         await http.Response.Body.FlushAsync();
         // HTTP/1.0, which nginx uses for proxying by default, has no chunks. Without a Content-Length, a normal close
         // looks like the end of the body, so only a connection reset shows the client that it is incomplete.
-        if (HttpProtocol.IsHttp10(http.Request.Protocol) && http.Response.ContentLength is null)
+        var endsWithClose = HttpProtocol.IsHttp10(http.Request.Protocol) && http.Response.ContentLength is null;
+        if (endsWithClose || IisCompletesFailedResponse(http))
         {
             // FlushAsync returns before the bytes are on the socket. Give them time to leave before the reset.
             await Task.Delay(ResetDelay);
             http.Abort();
         }
     }
+
+    /// <summary>
+    /// Returns whether the in-process server of IIS would complete this request's started response normally after an
+    /// exception. It does so unless it can reset the request's stream, which needs HTTP/2 or later.
+    /// </summary>
+    /// <remarks>Of ASP.NET Core's servers, only that one has server variables.</remarks>
+    private static bool IisCompletesFailedResponse(HttpContext http) =>
+        http.Features.Get<IServerVariablesFeature>() is not null && http.Features.Get<IHttpResetFeature>() is null;
 }
