@@ -24,7 +24,7 @@ jobs:
           dotnet new web -o "$RUNNER_TEMP/MyApi"
           dotnet nuget add source "$PWD/packages" --name pawl
           dotnet add "$RUNNER_TEMP/MyApi" package Pawl.AspNetCore
-          dotnet publish "$RUNNER_TEMP/MyApi" -r win-x64
+          dotnet publish "$RUNNER_TEMP/MyApi" -c Release -r win-x64
 
   image:
     runs-on: ubuntu-latest

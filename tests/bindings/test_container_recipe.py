@@ -40,14 +40,17 @@ def output_of(*command, **options):
 
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory):
-    """Runs ./dev pack in a copy of the sources, because it writes to their folder."""
+    """Runs ./dev pack on a copy of the sources, because it writes to their folder.
+
+    It starts outside that folder, where dotnet finds no solution and would default to Debug.
+    """
     dotnet_sdk.build("tests/bindings/dotnet/Tests.csproj")  # skips if NuGet is unreachable
     copy = tmp_path_factory.mktemp("clone") / "pawl"
     outputs = shutil.ignore_patterns(".*", "build", "build-*", "packages", "bin", "obj", "tests")
     shutil.copytree(SOURCE, copy, ignore=outputs)
     with setup_step.running("./dev pack"):
         env = {**os.environ, **dotnet_sdk.ENVIRONMENT, **dotnet_sdk.BUILD_ENVIRONMENT}
-        output_of(copy / "dev", "pack", env={**env, "NuGetAudit": "false"})
+        output_of(copy / "dev", "pack", cwd=copy.parent, env={**env, "NuGetAudit": "false"})
     return copy / "packages"
 
 
@@ -113,6 +116,10 @@ def test_library_needs_no_newer_symbols_than_the_image_has(packages, tmp_path):
 def test_packages_of_dev_pack_and_dotnet_pack_have_the_licenses_of_their_code(packages, feed):
     assert_nuget_licenses_match(packages)
     assert_nuget_licenses_match(feed)
+
+
+def test_packages_of_dev_pack_are_optimized(packages):
+    dotnet_sdk.assert_assemblies_are_optimized(packages)
 
 
 def start_up_error(in_image, app, address="memory://"):

@@ -3,16 +3,22 @@
 import os
 import shutil
 import subprocess
+import sys
 import zipfile
 
 import pytest
 
 import dotnet_sdk
 import runners
+import setup_step
 import stores
-from cases import VERSION
+from cases import SOURCE, VERSION
 from runners import BUILT, TARGETS, cache, library
 from stores.redis import RedisServer
+
+sys.path.append(f"{SOURCE}/bindings/python")
+
+import packages as packer
 
 pytestmark = pytest.mark.xdist_group("nuget")
 
@@ -197,6 +203,18 @@ def test_musl(console):
 def test_publishing_for_a_platform_without_a_library_is_an_error(runtime, console):
     with pytest.raises(AssertionError, match=f"PAWL001.*no native library for {runtime}"):
         console.publish("-r", runtime, "-p:UseAppHost=false")
+
+
+def test_assemblies_are_optimized_wherever_the_packer_starts(tmp_path, monkeypatch):
+    """The Dockerfile starts it outside the clone, where dotnet would default to Debug."""
+    dotnet_sdk.find()
+    target = BUILT[0]
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(packer, "PACKAGES", tmp_path)
+    with setup_step.running("packing the NuGet packages"):
+        cache.use_toolchain()  # some of the licenses come with it
+        packer.write_nuget({target: library.DIST / target.name / target.library})
+    dotnet_sdk.assert_assemblies_are_optimized(tmp_path)
 
 
 def test_metadata_names_the_licenses_of_bundled_code():

@@ -7,6 +7,7 @@ import shutil
 import sys
 import unittest
 import uuid
+import zipfile
 from pathlib import Path
 
 import setup_step
@@ -119,6 +120,25 @@ def forget_packages():
         shutil.rmtree(earlier)
 
 
+def assert_assemblies_are_optimized(feed):
+    """Check every assembly in the NuGet packages of the folder `feed`."""
+    # The encoded argument of DebuggableAttribute. A Debug build sets DisableOptimizations, 0x100.
+    debug, release = (
+        b"\x08\x01\x00" + modes.to_bytes(4, "little") + b"\x00\x00" for modes in (0x107, 0x002)
+    )
+    assemblies = {}
+    for path in feed.glob("*.nupkg"):
+        with zipfile.ZipFile(path) as package:
+            for name in package.namelist():
+                if name.startswith(("lib/", "analyzers/")) and name.endswith(".dll"):
+                    assemblies[name] = package.read(name)
+    assert assemblies
+    unoptimized = [
+        name for name, code in assemblies.items() if debug in code or release not in code
+    ]
+    assert not unoptimized, f"not optimized: {unoptimized}"
+
+
 class Application:
     """A new project outside the source tree that installs pawl's packages from the folder `feed`.
 
@@ -150,6 +170,8 @@ class Application:
         with setup_step.running(f"publishing {self.folder.name}"):
             run(
                 "publish",
+                "-c",
+                "Release",
                 "-o",
                 self.output,
                 "--disable-build-servers",

@@ -48,6 +48,8 @@ def write_nuget(libraries):
             dotnet,
             "pack",
             SOURCE / "bindings/dotnet",
+            "-c",  # the default is Debug in a folder without a solution, as in the Dockerfile
+            "Release",
             "-o",
             PACKAGES,
             "--artifacts-path",
