@@ -113,10 +113,14 @@ def test_steps_print_what_the_page_shows(feed, redis, terminal, tmp_path):
     # Create a project, without changing the user's NuGet configuration.
     (tmp_path / "clone").mkdir()
     (tmp_path / "clone/packages").symlink_to(feed)
-    (tmp_path / "nuget.config").write_text("<configuration />")
+    (config := tmp_path / "nuget.config").write_text("<configuration />")
     dotnet_sdk.forget_packages()
-    setup = replace_once(next(commands), "--name", "--configfile ../nuget.config --name")
-    terminal(setup, "clone").finish()
+    setup = next(commands)
+    if "nuget add source" in setup:
+        setup = replace_once(setup, "--name", "--configfile ../nuget.config --name")
+    else:  # The page installs a published package, but the test must use this build's.
+        dotnet_sdk.run("nuget", "add", "source", feed, "--configfile", config)
+    terminal(setup, "clone" if "../Shop" in setup else ".").finish()
 
     # See a duplicate order.
     program.with_name("Orders.cs").write_text(next(sources))
