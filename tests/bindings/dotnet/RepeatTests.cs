@@ -24,6 +24,9 @@ public sealed class RepeatTests
         return (int.Parse(output[0]), curl.ExitCode == 0);
     }
 
+    private static Task<WebApp> StartLikeIisAsync() => WebApp.StartAsync(services =>
+        services.AddPawl(NewMemoryUrl()).Insert(0, ServiceDescriptor.Singleton<IStartupFilter>(new LikeIis())));
+
     [Theory, MemberData(nameof(Styles))]
     public async Task ALossThatOnlyTheReleaseFindsIsLoggedAndLeavesTheReplyAlone(string style)
     {
@@ -139,8 +142,7 @@ public sealed class RepeatTests
     [InlineData("/mvc/events", "sets the status")]
     public async Task OnIisAStartedReplyIsCutOffOnlyIfItsLockIsLost(string path, string errorHandler)
     {
-        await using var app = await WebApp.StartAsync(services =>
-            services.AddPawl(NewMemoryUrl()).Insert(0, ServiceDescriptor.Singleton<IStartupFilter>(new LikeIis())));
+        await using var app = await StartLikeIisAsync();
         app.Work.Middleware = async (http, next) =>
         {
             try
@@ -165,6 +167,26 @@ public sealed class RepeatTests
         };
         Assert.Equal((200, false), await PostOnReusedConnectionAsync(app, path));
         Assert.Equal((1, 1), (runs, app.Log.Named("ReplyCutOff").Count()));
+    }
+
+    [Theory]
+    [InlineData(200)]
+    [InlineData(204)]
+    [InlineData(304)]
+    public async Task OnIisALossDoesNotResetTheConnectionOfAWholeReply(int status)
+    {
+        await using var app = await StartLikeIisAsync();
+        var connection = "";
+        app.Work.Run = async (http, ct) =>
+        {
+            (connection, http.Response.StatusCode) = (http.Connection.Id, status);
+            await (status == 200 ? http.Response.CompleteAsync() : http.Response.StartAsync(ct));
+            await app.LoseAsync(http);
+        };
+        Assert.Equal((status, ""), await app.PostAsync("/mvc/empty"));
+
+        app.Work.Middleware = (http, _) => http.Response.WriteAsync(http.Connection.Id);
+        Assert.Equal((200, connection), await app.PostAsync("/mvc/unlocked"));
     }
 
     [Theory, MemberData(nameof(Styles))]

@@ -9,6 +9,9 @@ namespace Pawl.AspNetCore;
 /// </summary>
 internal sealed class GuardedResponseBody(RequestLockSet locks, IHttpResponseBodyFeature server) : IHttpResponseBodyFeature
 {
+    /// <summary>Whether the application has ended the response with <see cref="CompleteAsync"/>.</summary>
+    public bool IsCompleted { get; private set; }
+
     public Stream Stream => Checked().Stream;
 
     public PipeWriter Writer => Checked().Writer;
@@ -20,7 +23,12 @@ internal sealed class GuardedResponseBody(RequestLockSet locks, IHttpResponseBod
     public Task SendFileAsync(string path, long offset, long? count, CancellationToken cancellationToken) =>
         Checked().SendFileAsync(path, offset, count, cancellationToken);
 
-    public Task CompleteAsync() => Checked().CompleteAsync();
+    public Task CompleteAsync()
+    {
+        var body = Checked();
+        IsCompleted = true;
+        return body.CompleteAsync();
+    }
 
     private IHttpResponseBodyFeature Checked() => locks.TakeLoss(cause: null) is { } loss ? throw loss : server;
 }

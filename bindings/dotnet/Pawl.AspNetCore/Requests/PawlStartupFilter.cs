@@ -63,7 +63,8 @@ internal sealed class PawlStartupFilter : IStartupFilter
     {
         var locks = new RequestLockSet(http);
         var body = http.Features.GetRequiredFeature<IHttpResponseBodyFeature>();
-        http.Features.Set<IHttpResponseBodyFeature>(new GuardedResponseBody(locks, body));
+        var guardedBody = new GuardedResponseBody(locks, body);
+        http.Features.Set<IHttpResponseBodyFeature>(guardedBody);
         var starting = new StartingCallbacks(http.Features.GetRequiredFeature<IHttpResponseFeature>());
         http.Features.Set<IHttpResponseFeature>(starting);
         Exception? failure;
@@ -98,13 +99,14 @@ internal sealed class PawlStartupFilter : IStartupFilter
             await problem.ExecuteAsync(http);
             return;
         }
+        var iisNeedsReset = IisNeedsReset(http, guardedBody);
         var lockFailure = failure as PawlException;
         // An error handler that sets the status of a started response throws, and that exception replaces the lock's.
         // On IIS, the response would then look complete although its lock has failed.
-        if (IisCompletesFailedResponse(http))
+        if (iisNeedsReset)
             lockFailure ??= locks.LateFailure;
         if (http.Response.HasStarted && lockFailure is not null)
-            await PrepareCutOffAsync(http, lockFailure);
+            await PrepareCutOffAsync(http, lockFailure, iisNeedsReset);
         ExceptionDispatchInfo.Throw(failure);
     }
 
@@ -117,14 +119,14 @@ internal sealed class PawlStartupFilter : IStartupFilter
     /// Aborting the connection at once would discard the buffered bytes. A client that receives no byte on a reused
     /// connection silently sends its request again, which would repeat the work.
     /// </remarks>
-    private static async Task PrepareCutOffAsync(HttpContext http, PawlException failure)
+    private static async Task PrepareCutOffAsync(HttpContext http, PawlException failure, bool iisNeedsReset)
     {
         RequestLog.For(http.RequestServices).ReplyCutOff(failure.LockName);
         await http.Response.Body.FlushAsync();
         // HTTP/1.0, which nginx uses for proxying by default, has no chunks. Without a Content-Length, a normal close
         // looks like the end of the body, so only a connection reset shows the client that it is incomplete.
         var endsWithClose = HttpProtocol.IsHttp10(http.Request.Protocol) && http.Response.ContentLength is null;
-        if (endsWithClose || IisCompletesFailedResponse(http))
+        if (endsWithClose || iisNeedsReset)
         {
             // FlushAsync returns before the bytes are on the socket. Give them time to leave before the reset.
             await Task.Delay(ResetDelay);
@@ -133,10 +135,18 @@ internal sealed class PawlStartupFilter : IStartupFilter
     }
 
     /// <summary>
-    /// Returns whether the in-process server of IIS would complete this request's started response normally after an
-    /// exception. It does so unless it can reset the request's stream, which needs HTTP/2 or later.
+    /// Returns whether the request runs on the in-process server of IIS, and only a connection reset can show its
+    /// client that a started response is incomplete. After an exception, that server ends the body normally.
     /// </summary>
-    /// <remarks>Of ASP.NET Core's servers, only that one has server variables.</remarks>
-    private static bool IisCompletesFailedResponse(HttpContext http) =>
-        http.Features.Get<IServerVariablesFeature>() is not null && http.Features.Get<IHttpResetFeature>() is null;
+    private static bool IisNeedsReset(HttpContext http, GuardedResponseBody body)
+    {
+        // Of ASP.NET Core's servers, only that one has server variables. If it can reset the request's stream, which
+        // needs HTTP/2 or later, it does so itself after an exception.
+        if (http.Features.Get<IServerVariablesFeature>() is null || http.Features.Get<IHttpResetFeature>() is not null)
+            return false;
+        // IIS does not flush a response that cannot have a body, and after CompleteAsync, the connection may already
+        // carry the next request. A reset would then come before a reply's first byte, and cause a silent retry.
+        return !body.IsCompleted
+            && http.Response.StatusCode is not (StatusCodes.Status204NoContent or StatusCodes.Status304NotModified);
+    }
 }
