@@ -13,6 +13,7 @@ import conformance_runner
 import runners
 import stores
 from cases import DIES_WITH_PARENT, SOURCE, await_true
+from old_kernel import without_boot_timer
 from secure_server import secure_server
 from stores.etcd import Etcd
 from stores.postgresql import PostgreSQL
@@ -180,6 +181,13 @@ def test_oldest_glibc(command, tmp_path):
         ],
         tmp_path,
     )
+
+
+@on_targets(lambda target: target.name == "linux-x64")
+def test_kernel_of_centos_7(command):
+    cases = [ONE_CASE, "holder_and_waiter_outlive_their_leases"]
+    with stores.create("redis") as store:
+        assert_pass([*without_boot_timer(), *command], store, cases)
 
 
 def test_etcd_over_tls_with_an_rsa_certificate(command, tmp_path):

@@ -38,12 +38,12 @@ class Event:
 
 
 class Actor:
-    def __init__(self, url, *options, log=None, env=None):
+    def __init__(self, url, *options, log=None, env=None, prefix=()):
         self.events = []
         self.changed = threading.Condition()
         self.sent = 0
         self.process = subprocess.Popen(
-            [ACTOR, url, *options],
+            [*prefix, ACTOR, url, *options],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=log,

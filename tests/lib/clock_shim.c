@@ -1,6 +1,7 @@
 /*
  * LD_PRELOAD library that offsets a process's wall clock by the nanoseconds stored in the file
- * PAWL_CLOCK_FILE, which tests change at run time.
+ * PAWL_CLOCK_FILE, which tests change at run time. With PAWL_CLOCK_SUSPENDS, the offset also
+ * applies to CLOCK_BOOTTIME, like the time that a machine has spent suspended.
  *
  * In a server, the offset changes only between commands. Redis before 7.2 can delete a key if the
  * clock steps while a script sets its TTL, and no client can prevent that (docs/guarantees.md).
@@ -45,23 +46,24 @@ int epoll_wait(int epoll, struct epoll_event *events, int n, int timeout_ms)
     return rc;
 }
 
-static int64_t wall_ns(void)
+static int64_t shifted_ns(clockid_t id)
 {
     struct timespec now;
 
     if (!is_server)
         load_offset();
-    syscall(SYS_clock_gettime, CLOCK_REALTIME, &now);
+    syscall(SYS_clock_gettime, id, &now);
     return (int64_t)now.tv_sec * 1000000000 + now.tv_nsec + offset_ns;
 }
 
 int clock_gettime(clockid_t id, struct timespec *ret_now)
 {
+    bool counts_suspend = id == CLOCK_BOOTTIME && getenv("PAWL_CLOCK_SUSPENDS") != NULL;
     int64_t now_ns;
 
-    if (id != CLOCK_REALTIME)
+    if (id != CLOCK_REALTIME && !counts_suspend)
         return (int)syscall(SYS_clock_gettime, id, ret_now);
-    now_ns = wall_ns();
+    now_ns = shifted_ns(id);
     ret_now->tv_sec = now_ns / 1000000000;
     ret_now->tv_nsec = now_ns % 1000000000;
     return 0;
@@ -69,7 +71,7 @@ int clock_gettime(clockid_t id, struct timespec *ret_now)
 
 int gettimeofday(struct timeval *ret_now, void *zone)
 {
-    int64_t now_ns = wall_ns();
+    int64_t now_ns = shifted_ns(CLOCK_REALTIME);
 
     (void)zone;
     ret_now->tv_sec = now_ns / 1000000000;
@@ -79,7 +81,7 @@ int gettimeofday(struct timeval *ret_now, void *zone)
 
 time_t time(time_t *ret_now)
 {
-    time_t now = (time_t)(wall_ns() / 1000000000);
+    time_t now = (time_t)(shifted_ns(CLOCK_REALTIME) / 1000000000);
 
     if (ret_now != NULL)
         *ret_now = now;

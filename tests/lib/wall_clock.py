@@ -13,13 +13,18 @@ CORRECTIONS = {"forward": [2], "back-and-forth": [2, -2]}
 
 
 class WallClock:
-    """The wall clock of the processes that have `env` in their environment."""
+    """The wall clock of the processes that have `env` in their environment.
 
-    def __init__(self, folder):
+    imitates_suspend: a step also moves CLOCK_BOOTTIME, but no timer of the kernel.
+    """
+
+    def __init__(self, folder, imitates_suspend=False):
         with tempfile.NamedTemporaryFile(dir=folder, prefix="clock-", delete=False) as file:
             file.truncate(8)
             self._offset_ns = memoryview(mmap.mmap(file.fileno(), 8)).cast("q")
         self.env = {**preload("lib/libclock_shim.so", folder), "PAWL_CLOCK_FILE": file.name}
+        if imitates_suspend:
+            self.env["PAWL_CLOCK_SUSPENDS"] = "1"
 
     def step(self, seconds):
         self._offset_ns[0] += int(seconds * 1e9)
