@@ -56,8 +56,10 @@ builder.Services.AddPawl(args[0]).AddLeaderService<Work>("leader").AddScheduledJ
 var app = builder.Build();
 app.MapPawlDashboard("/locks").AllowAnonymous();
 app.Urls.Add("http://127.0.0.1:0");
+Work.IsStartUpContext.Value = true;
 await app.StartAsync();
-await Task.WhenAll(Work.Led.Task, Work.Ran.Task).WaitAsync(TimeSpan.FromMinutes(1));
+if ((await Task.WhenAll(Work.Led.Task, Work.Ran.Task).WaitAsync(TimeSpan.FromMinutes(1))).Contains(true))
+    throw new InvalidDataException("the leader or the job has inherited an AsyncLocal value");
 var http = new HttpClient(new HttpClientHandler { UseProxy = false });
 foreach (var (path, text) in new[] { ("", "<title>"), ("/zh_CN.json", "healthy"), ("/api/locks", "leader"), ("/api/doctor", "AOF") })
 {
@@ -69,9 +71,10 @@ await app.StopAsync();
 
 class Work : BackgroundService, IScheduledJob
 {
-    public static readonly TaskCompletionSource Led = new(), Ran = new();
-    public Task RunAsync(ScheduledRun run, CancellationToken ct) => Task.Run(Ran.TrySetResult);
-    protected override Task ExecuteAsync(CancellationToken ct) => Task.Run(Led.TrySetResult);
+    public static readonly AsyncLocal<bool> IsStartUpContext = new();
+    public static readonly TaskCompletionSource<bool> Led = new(), Ran = new();
+    public Task RunAsync(ScheduledRun run, CancellationToken ct) => Task.Run(() => Ran.TrySetResult(IsStartUpContext.Value));
+    protected override Task ExecuteAsync(CancellationToken ct) => Task.Run(() => Led.TrySetResult(IsStartUpContext.Value));
 }
 """
 HOSTED_PACKAGES = ["Pawl.AspNetCore", "Pawl.Scheduling"]
