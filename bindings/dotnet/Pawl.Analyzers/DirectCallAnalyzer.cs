@@ -38,9 +38,10 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
         var target = context.Operation is IInvocationOperation call
             ? call.TargetMethod
             : ((IMethodReferenceOperation)context.Operation).Method;
+        var isLocked = locked.Contains(target) || locked.Contains(target.OriginalDefinition);
         // Do not report an override that calls its base method. The override inherits [Lock], so that call is already
         // under the lock.
-        if (locked.Contains(target) && !(context.ContainingSymbol as IMethodSymbol).SelfAndOverridden().Any(target.Is))
+        if (isLocked && !(context.ContainingSymbol as IMethodSymbol).SelfAndOverridden().Any(target.Is))
             context.ReportDiagnostic(Diagnostic.Create(Rule, context.Operation.Syntax.GetLocation(), target.Name));
     }
 

@@ -44,4 +44,14 @@ internal static class Symbols
 
     public static bool IsOrInherits(this INamedTypeSymbol? type, INamedTypeSymbol? ancestor) =>
         type is not null && type.SelfAndBaseTypes().Concat(type.AllInterfaces).Any(candidate => candidate.Is(ancestor));
+
+    /// <summary>
+    /// Returns whether the symbol itself has an attribute, or one that is derived from it. The attribute's
+    /// <paramref name="name"/> includes its namespace, but not the suffix "Attribute".
+    /// </summary>
+    public static bool HasAttribute(this ISymbol symbol, string name, Compilation compilation)
+    {
+        var wanted = compilation.GetTypeByMetadataName($"{name}Attribute");
+        return symbol.GetAttributes().Any(attribute => attribute.AttributeClass.IsOrInherits(wanted));
+    }
 }

@@ -1,4 +1,5 @@
 using System.Reflection;
+using System.Text.RegularExpressions;
 using Microsoft.CodeAnalysis;
 using Microsoft.CodeAnalysis.CSharp;
 using Microsoft.CodeAnalysis.Diagnostics;
@@ -129,6 +130,7 @@ public sealed class AnalyzerTests
         """)]
     [InlineData("""class Orders : ControllerBase { public void Submit() { [Lock("k")] void Local() { } } }""")]
     [InlineData("""[NonController] class OrderController { [Lock("k")] public void Submit() { } }""")]
+    [InlineData(DynamicApis + """public class Outer { public class Orders : IDynamicApiController { [Lock("k")] public void Submit() { } } }""")]
     [InlineData("""class Routes { Action handler = [Lock("k")] () => { }; }""")]
     [InlineData(Abp + """[Volo.Abp.RemoteService(false)] class Orders : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }""")]
     [InlineData(Abp + """
@@ -154,10 +156,109 @@ public sealed class AnalyzerTests
     [InlineData(Abp + """[Volo.Abp.RemoteService] class Orders : Volo.Abp.IRemoteService { [Lock("k")] public void Submit() { } }""")]
     public async Task ALockOnAnActionIsAccepted(string code) => Assert.Empty(await AnalyzeAsync(code));
 
+    /// <summary>The markers of the frameworks that turn a service into a controller, under their real names.</summary>
+    private const string DynamicApis = """
+        using Furion.DynamicApiController; using Furion.EventBus;
+        using Panda.DynamicWebApi; using Panda.DynamicWebApi.Attributes;
+        using ZhonTai.DynamicApi; using ZhonTai.DynamicApi.Attributes;
+
+        namespace Furion.DynamicApiController { public interface IDynamicApiController { } }
+        namespace Furion.EventBus { class EventSubscribeAttribute : Attribute { } }
+        namespace System { class DynamicApiControllerAttribute : Attribute { } }
+        namespace Panda.DynamicWebApi { public interface IDynamicWebApi { } }
+        namespace Panda.DynamicWebApi.Attributes
+        {
+            class DynamicWebApiAttribute : Attribute { }
+            class NonDynamicWebApiAttribute : Attribute { }
+            class NonDynamicMethodAttribute : Attribute { }
+        }
+        namespace ZhonTai.DynamicApi { public interface IDynamicApi { } }
+        namespace ZhonTai.DynamicApi.Attributes
+        {
+            class DynamicApiAttribute : Attribute { }
+            class NonDynamicApiAttribute : Attribute { }
+            class NonDynamicMethodAttribute : Attribute { }
+        }
+        namespace Other
+        {
+            public interface IDynamicApiController { }
+            public interface IDynamicApi { }
+            class DynamicApiControllerAttribute : Attribute { }
+            class DynamicApiAttribute : Attribute { }
+        }
+
+        [DynamicApiController] public class FurionBase { }
+        [DynamicApiController] public interface IFurionService { }
+        [DynamicWebApi] public interface IPandaService : IDynamicWebApi { }
+        [NonDynamicWebApi] public interface ILocal { }
+        [DynamicApi] public class ZhonTaiBase : IDynamicApi
+        {
+            [ZhonTai.DynamicApi.Attributes.NonDynamicMethod] public virtual void Hidden() { }
+        }
+        """;
+
+    private static Task<IReadOnlyList<Diagnostic>> AnalyzeServiceAsync(string type, string method) =>
+        AnalyzeAsync($$"""{{DynamicApis}} {{Abp}} {{type}} { [Lock("k")] {{method}} => throw null; }""");
+
+    [Theory]
+    [InlineData("public class Orders : IDynamicApiController")]
+    [InlineData("public abstract class Crud<T> : IDynamicApiController")]
+    [InlineData("public class Orders : FurionBase")]
+    [InlineData("public class Orders : IPandaService")]
+    [InlineData("public class Orders : ZhonTaiBase")]
+    public async Task ALockOnADynamicApiIsAccepted(string type) => Assert.Empty(await AnalyzeServiceAsync(type, "public void Submit()"));
+
+    [Theory]
+    [InlineData("public class Orders")]
+    [InlineData("public class Orders : IFurionService")]
+    [InlineData("public class Orders : IDynamicWebApi")]
+    [InlineData("[DynamicWebApi] public class Orders")]
+    [InlineData("[DynamicWebApi] public class Orders : IDynamicApi")]
+    [InlineData("public class Orders : Other.IDynamicApiController")]
+    [InlineData("[Other.DynamicApiController] public class Orders")]
+    [InlineData("[Other.DynamicApi] public class Orders : IDynamicApi")]
+    [InlineData("[DynamicApi] public class Orders : Other.IDynamicApi")]
+    public async Task ALockOnAnUnknownServiceIsAnErrorThatSaysHowToSuppressIt(string type)
+    {
+        var problem = Assert.Single(await AnalyzeServiceAsync(type, "public void Submit()"));
+        Assert.Equal("PAWL002", problem.Id);
+        var suppression = Assert.Single(Regex.Matches(problem.GetMessage(), @"\[[\w.]*SuppressMessage.*\]")).Value;
+        Assert.Empty(await AnalyzeServiceAsync(type, $"{suppression} public void Submit()"));
+    }
+
+    [Theory]
+    [InlineData("public class Orders : IDynamicApiController", "private void Submit()")]
+    [InlineData("public class Orders : IDynamicApiController", "public static void Submit()")]
+    [InlineData("public class Orders : IDynamicApiController", "[NonAction] public void Submit()")]
+    [InlineData("public class Orders : IDynamicApiController", "[EventSubscribe] public void Submit()")]
+    [InlineData("public class Orders : IDynamicApiController, IDisposable", "public void Dispose()")]
+    [InlineData("public class Orders : IDynamicApiController", "public override string ToString()")]
+    [InlineData("public class Orders : IPandaService", "[NonDynamicWebApi] public void Submit()")]
+    [InlineData("public class Orders : IPandaService", "[Panda.DynamicWebApi.Attributes.NonDynamicMethod] public void Submit()")]
+    [InlineData("public class Orders : ZhonTaiBase", "public override void Hidden()")]
+    [InlineData("public class Orders : IPandaService, ILocal")]
+    [InlineData("[NonDynamicApi] public class Orders : ZhonTaiBase")]
+    [InlineData("[NonController] public class Orders : IDynamicApiController")]
+    [InlineData("[Volo.Abp.RemoteService(false)] public class Orders : Volo.Abp.IRemoteService")]
+    [InlineData("internal class Orders : IDynamicApiController")]
+    [InlineData("public interface IOrders : IDynamicApiController")]
+    [InlineData("public class Chat : Microsoft.AspNetCore.SignalR.Hub")]
+    [InlineData("public class Page : Microsoft.AspNetCore.Mvc.RazorPages.PageModel")]
+    [InlineData("public class Counter : Microsoft.AspNetCore.Components.ComponentBase")]
+    [InlineData("public class Job : Pawl.Scheduling.IScheduledJob", "public Task RunAsync(Pawl.Scheduling.ScheduledRun run, CancellationToken ct)")]
+    [InlineData("public abstract class Worker : Microsoft.Extensions.Hosting.BackgroundService")]
+    public async Task ALockThatCannotBeOnAnActionIsAnErrorThatAdvisesNoSuppression(string type, string method = "public void Submit()")
+    {
+        var problem = Assert.Single(await AnalyzeServiceAsync(type, method));
+        Assert.Equal("PAWL002", problem.Id);
+        Assert.DoesNotContain("suppress", problem.GetMessage(), StringComparison.OrdinalIgnoreCase);
+    }
+
     [Theory]
     [InlineData("orders.Submit();", true)]
     [InlineData("((IOrders)orders).Submit();", true)]
     [InlineData("new Derived().Submit();", true)]
+    [InlineData("new Crud<int>().Save();", true)]
     [InlineData("Task.Run(orders.Submit);", true)]
     [InlineData("((IOrders)orders).List();", false)]
     [InlineData("_ = nameof(orders.Submit);", false)]
@@ -167,6 +268,7 @@ public sealed class AnalyzerTests
             interface IOrders { void Submit(); void List(); }
             class Orders : ControllerBase, IOrders { [Lock("k")] public virtual void Submit() { } public void List() { } }
             class Derived : Orders { public override void Submit() => base.Submit(); }
+            class Crud<T> : ControllerBase { [Lock("k")] public void Save() { } }
             class Caller { void Run(Orders orders) { {{statement}} } }
             """);
         Assert.Equal(warns ? ["PAWL005"] : [], problems.Select(problem => problem.Id));
