@@ -278,7 +278,7 @@ typedef void (*pawl_credentials_cb)(void *arg, struct pawl_credentials *credenti
  * Pass the result of a credentials callback to pawl.
  *
  * @param credentials The callback's argument. Valid until the callback returns.
- * @param username    NULL for the user of the options or the URL, "" for the default user. Copied.
+ * @param username    NULL or "" for the user of the options or the URL. Copied.
  * @param password    The password or access token, of any length. Copied.
  * @param valid_ms    Time until the password expires. With 0 (unknown), the callback is called
  *                    once a minute.
@@ -307,8 +307,9 @@ struct pawl_client_options {
      * starting with "pawl:" or "~". Clients that share locks must use the same prefix. */
     const char *prefix;
 
-    const char *username; /* "" selects the server's default user. */
-    /* pawl wipes its copy once the client is closed and all of its lock handles are freed. */
+    const char *username; /* "" counts as not set. */
+    /* "" counts as not set, but a user without any other password logs in with it. pawl wipes its
+     * copy once the client is closed and all of its lock handles are freed. */
     const char *password;
     const char *password_env;  /* Environment variable with the password. Read once, at open. */
     const char *password_file; /* File whose first line is the password. Read again every 2 s. */

@@ -364,6 +364,8 @@ void options_load_defaults(void)
         client->password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
     if (common_options.audit == NULL)
         common_options.audit = getenv_nonempty("PAWL_AUDIT");
+    if (client->username != NULL && client->username[0] == '\0')
+        client->username = NULL; /* --username '' does not override the configuration file */
     before = *client;
     in_url = find_url_password();
     load_config();

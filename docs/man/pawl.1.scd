@@ -64,7 +64,9 @@ Options cannot be abbreviated. Write a value that begins with - as --option=VALU
 
 The command line overrides the environment, which overrides the configuration file. The variables
 are PAWL_URL, PAWL_CONFIG, PAWL_PREFIX, PAWL_PASSWORD_FILE and PAWL_AUDIT. REDIS_URL is used if
-nothing else names a store. Empty values count as unset.
+nothing else names a store. An empty value counts as unset in a variable, in the file and for
+*--username*. But *--prefix ''* overrides the variable and the file, and selects the locks without a
+prefix.
 
 The file has "name = value" lines. The names are the long options above and "audit", each at most
 once. Flags take "yes" or "no". Values may be quoted, and "#" starts a comment.

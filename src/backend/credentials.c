@@ -14,6 +14,7 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/list.h"
+#include "util/text.h"
 #include "util/timers.h"
 
 #define FILE_PASSWORD_MAX 65536
@@ -40,6 +41,8 @@ int pawl_credentials_set(struct pawl_credentials *credentials, const char *usern
     if (valid_ms < 0)
         return pawli_fail(PAWL_ERANGE, "password lifetime of %lld ms: must not be negative",
                           (long long)valid_ms);
+    if (pawli_text_is_empty(username))
+        username = NULL;
     wipe_credentials(credentials);
     if (valid_ms > 0)
         credentials->expires_ns = pawli_after_ns(MIN(valid_ms, PAWL_MAX_HOLD_MAX_MS));

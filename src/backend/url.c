@@ -520,19 +520,27 @@ static bool has_password(const struct pawl_client_options *opts)
            opts->credentials != NULL;
 }
 
+/* Completes the login in @opts from the URL. An empty user name or password counts as not set,
+ * because applications ship settings such as REDIS_PASSWORD="". */
 static int apply_credentials(struct pawli_url *url, struct pawl_client_options *opts)
 {
     const char *env = pawli_url_take(url, "password_env");
     const char *file = pawli_url_take(url, "password_file");
-    bool user_from_url = opts->username == NULL;
+    bool user_from_url = opts->username == NULL || pawli_text_is_empty(opts->username);
+    bool has_empty = pawli_text_is_empty(opts->password) || pawli_text_is_empty(url->password);
 
     if (user_from_url)
         opts->username = url->username;
+    if (pawli_text_is_empty(opts->password))
+        opts->password = NULL;
     if (!has_password(opts)) {
-        opts->password = url->password;
+        opts->password = pawli_text_is_empty(url->password) ? NULL : url->password;
         opts->password_env = env;
         opts->password_file = file;
     }
+    /* A user that was given no other password logs in with the empty one. */
+    if (has_empty && opts->username != NULL && !has_password(opts))
+        opts->password = "";
     if (opts->username == NULL || has_password(opts) || dialect_of(url)->password_is_optional)
         return 0;
     /* Reject a user name without a password. The client would skip authentication, and silently

@@ -11,6 +11,11 @@
 
 #include "platform/libc.h"
 
+bool pawli_text_is_empty(const char *text)
+{
+    return text != NULL && text[0] == '\0';
+}
+
 bool pawli_text_consists_of(const char *text, const char *allowed)
 {
     return text[0] != '\0' && text[strspn(text, allowed)] == '\0';

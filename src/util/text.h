@@ -11,6 +11,8 @@
 /* The characters that a URL never needs to percent-encode (RFC 3986, section 2.3). */
 #define PAWLI_UNRESERVED "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz" PAWLI_DIGITS "-._~"
 
+/* Tests whether @text is "". Returns false for NULL. */
+bool pawli_text_is_empty(const char *text);
 /* Tests whether @text is not empty and has only @allowed characters. */
 bool pawli_text_consists_of(const char *text, const char *allowed);
 /* Tests whether @text equals @word, which may be NULL. Ignores case. */

@@ -183,6 +183,44 @@ static void parameters_become_options(void **state)
     pawli_url_destroy(&url);
 }
 
+static void empty_user_or_password_counts_as_not_set(void **state)
+{
+    static const struct {
+        const char *url, *username, *password;
+        const char *login; /* the resulting "user:password", with "-" for one that is not set */
+    } cases[] = {
+        { "redis://h", NULL, "", "-:-" },
+        { "redis://h", "", "", "-:-" },
+        { "redis://:pw@h", "", "", "-:pw" },
+        { "redis://app:pw@h", "", "", "app:pw" },
+        { "redis://app:pw@h", "other", "", "other:pw" },
+        { "redis://app@h?password_env=PW", "", "", "app:-" },
+        { "redis://app:@h?password_env=PW", NULL, NULL, "app:-" },
+        { "redis://app@h", "", "", "app:" },
+        { "redis://app:@h", "", NULL, "app:" },
+        { "redis://h", "app", "", "app:" },
+        { "postgresql://app@h", "", NULL, "app:-" },
+        { "postgresql://app:pw@h", "", "", "app:pw" },
+        { "etcd://app:pw@h", "", "", "app:pw" },
+        { "zookeeper://h", "", "", "-:-" },
+    };
+
+    (void)state;
+    for (size_t i = 0; i < N_OF(cases); i++) {
+        struct pawl_client_options opts = { PAWL_SIZE, .username = cases[i].username,
+                                            .password = cases[i].password };
+        struct pawli_url url;
+        char login[32];
+
+        assert_int_equal(pawli_url_parse(&url, cases[i].url), 0);
+        assert_int_equal(pawli_url_apply_options(&url, &opts), 0);
+        snprintf(login, sizeof login, "%s:%s", opts.username != NULL ? opts.username : "-",
+                 opts.password != NULL ? opts.password : "-");
+        assert_string_equal(login, cases[i].login);
+        pawli_url_destroy(&url);
+    }
+}
+
 /* Searches the whole heap, including freed memory. */
 static bool is_in_heap(const char *text)
 {
@@ -225,6 +263,7 @@ int main(void)
         cmocka_unit_test(errors_name_the_rule_and_no_secret),
         cmocka_unit_test(redis_dialects_apply_to_no_other_store),
         cmocka_unit_test(parameters_become_options),
+        cmocka_unit_test(empty_user_or_password_counts_as_not_set),
         cmocka_unit_test(destroy_wipes_the_password),
     };
 

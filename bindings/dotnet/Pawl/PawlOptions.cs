@@ -48,7 +48,7 @@ public sealed class StoreCredentials(string password)
 {
     internal string Password { get; } = password ?? throw new ArgumentNullException(nameof(password));
 
-    /// <summary>The user name. It overrides the one in the store's URL or connection string.</summary>
+    /// <summary>The user name. Unless it is empty, it overrides the one in the store's URL or connection string.</summary>
     public string? UserName { get; init; }
 
     /// <summary>

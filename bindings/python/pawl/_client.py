@@ -42,8 +42,8 @@ class Client(native.Unpicklable):
         grace: The default grace period of lock(): 5 seconds.
         prefix: Prepended to every lock name. Clients that share locks need the same prefix.
         name: The client's name, which operators see. Default: the program's name.
-        username: Overrides the user in the URL.
-        password: Overrides the password in the URL.
+        username: Overrides the user in the URL, unless it is empty.
+        password: Overrides the password in the URL, unless it is empty.
         credentials: Returns a short-lived password, as a str or as Credentials. pawl calls it on
             a helper thread: at the start, before the password expires, and after it was rejected.
             It may block, but must not use this client. After an exception it is called again.

@@ -32,7 +32,7 @@ class Credentials:
 
     Attributes:
         password: A password or an access token.
-        username: None for the user of the client or the URL.
+        username: None or "" for the user of the client or the URL.
         valid_for: Seconds until the password expires. None if that is unknown.
     """
 

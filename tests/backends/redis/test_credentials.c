@@ -109,6 +109,27 @@ static void all_connections_use_the_new_token_before_the_old_one_ends(void **sta
     server_free(s);
 }
 
+static void supply_token_with_empty_user(void *arg, struct pawl_credentials *credentials)
+{
+    char text[TOKEN_LEN + 1];
+
+    (void)arg;
+    (void)pawl_credentials_set(credentials, "", token_text(1, text), 0);
+}
+
+static void empty_user_of_the_callback_counts_as_not_set(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client_options opts = { PAWL_SIZE, .username = "app1",
+                                        .credentials = supply_token_with_empty_user };
+    struct pawl_client *client;
+
+    accept_token(s, 1);
+    client = open_client(s->url, &opts);
+    assert_true(count_connections(s, "app1") > 0);
+    pawl_client_close(client);
+}
+
 static void await_renewals(struct server *s, struct pawl_lock *lock)
 {
     server_reset_stats(s);
@@ -221,6 +242,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVED(all_connections_use_the_new_token_before_the_old_one_ends),
+        SERVED(empty_user_of_the_callback_counts_as_not_set),
         SERVED(slow_or_failing_callback_delays_no_renewal),
         SERVED(rejected_token_keeps_the_login_and_is_tried_again),
         SERVED(revoked_token_is_replaced_before_it_expires),

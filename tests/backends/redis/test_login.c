@@ -126,6 +126,22 @@ static void url_user_combines_with_password_option(void **state)
     server_free(s);
 }
 
+/* The server's default user needs no password, so a client that skipped the login could lock. */
+static void empty_login_works_but_hides_no_forgotten_password(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client_options opts = { PAWL_SIZE, .username = "", .password = "" };
+    struct pawl_client *client = NULL;
+    char url_with_user[256];
+
+    snprintf(url_with_user, sizeof url_with_user, "redis+unix://app@%s", s->socket);
+    EXPECT_RESULT(try_url(s->url, &opts), 0);
+    EXPECT_RESULT(try_url(url_with_user, &opts), PAWL_EAUTH);
+    opts.password = NULL;
+    EXPECT_RESULT(try_url(s->url, &opts), 0);
+    EXPECT_RESULT(pawl_client_open(url_with_user, &opts, &client), PAWL_EURL);
+}
+
 static void wrong_or_missing_password_is_reported(void **state)
 {
     struct server_options server_opts = { .password = PASSWORD };
@@ -457,6 +473,7 @@ int main(void)
         cmocka_unit_test(password_of_the_environment_is_read_once),
         cmocka_unit_test(unreadable_password_fails_open),
         cmocka_unit_test(url_user_combines_with_password_option),
+        SERVED(empty_login_works_but_hides_no_forgotten_password),
         cmocka_unit_test(wrong_or_missing_password_is_reported),
         cmocka_unit_test(rotated_password_is_read_again),
         cmocka_unit_test(handshake_is_repeated_after_restart),

@@ -521,6 +521,25 @@ def test_user_of_the_sentinels_needs_only_the_sentinel_command():
             await_switch(actor, store.failover())
 
 
+def test_empty_login_of_the_sentinels_counts_as_not_set(tmp_path):
+    (tmp_path / "password").write_text("pw")
+    with small(n_replicas=0) as store:
+        for sentinel in store.sentinels:
+            sentinel("ACL", "SETUSER", "app", "on", ">pw", "+sentinel")
+            sentinel("ACL", "SETUSER", "free", "on", "nopass", "+sentinel")
+        for query in (
+            "sentinel_username=",
+            "sentinel_password=",
+            "sentinel_username=&sentinel_password=",
+            "sentinel_username=free&sentinel_password=",
+            f"sentinel_username=app&sentinel_password=&sentinel_password_file={tmp_path}/password",
+        ):
+            pawl(f"{store.url}?{query}", "ls", code=0)
+        # The default user needs no password, but must not replace a user that has forgotten one.
+        assert "exactly one" in pawl(f"{store.url}?sentinel_username=app", "ls").err
+        assert pawl(f"{store.url}?sentinel_username=app&sentinel_password=", "ls").code != 0
+
+
 class WithTls(Sentinel):
     """Every member also has a TLS port, whose certificate has only the name "client"."""
 

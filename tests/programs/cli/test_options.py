@@ -281,6 +281,16 @@ def test_url_credentials_override_the_configured_user(top):
         assert done.code == 0, done
 
 
+def test_empty_username_option_does_not_override_the_configured_user(top):
+    with Redis() as redis:
+        redis("ACL", "SETUSER", "app", "on", ">right", "~*", "+@all")
+        with open(f"{top}/config", "w", encoding="utf-8") as out:
+            out.write("username = app\npassword-env = THEPASS\n")
+        env = environment(redis.url, PAWL_CONFIG=f"{top}/config", THEPASS="right")
+        done = pawl(None, "ls", "--username", "", env=env)
+        assert done.code == 0, done
+
+
 def test_passwords_from_files_and_pipes(top):
     with Redis("--requirepass", "right") as redis:
         empty = os.path.join(top, "empty")

@@ -40,6 +40,7 @@
 #include "util/instant.h"
 #include "util/list.h"
 #include "util/printable.h"
+#include "util/text.h"
 #include "util/timers.h"
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)
@@ -880,7 +881,7 @@ static bool take_copy(struct pawli_url *url, const char *name, const char **ret_
 static int take_sentinel_options(struct service *service, struct pawli_url *url)
 {
     struct pawl_client_options *opts = &service->sentinel_opts;
-    bool copied;
+    bool copied, has_user;
     int n_passwords;
 
     *opts = *service->config.opts;
@@ -896,7 +897,14 @@ static int take_sentinel_options(struct service *service, struct pawli_url *url)
     opts->password_env = pawli_url_take(url, "sentinel_password_env");
     n_passwords =
         (opts->password != NULL) + (opts->password_env != NULL) + (opts->password_file != NULL);
-    if (n_passwords > 1 || (n_passwords == 0 && opts->username != NULL))
+    /* As for the data servers, an empty user name or password counts as not set. Only a user that
+     * was given no other password logs in with the empty one. */
+    has_user = opts->username != NULL && !pawli_text_is_empty(opts->username);
+    if (pawli_text_is_empty(opts->password) && (!has_user || n_passwords > 1)) {
+        opts->password = NULL;
+        n_passwords--;
+    }
+    if (n_passwords > 1 || (n_passwords == 0 && has_user))
         return pawli_url_error("give exactly one of sentinel_password, sentinel_password_file and "
                                "sentinel_password_env");
     service->shares_password = url->separator == ',' && n_passwords == 0;
