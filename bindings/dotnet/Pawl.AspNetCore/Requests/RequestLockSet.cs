@@ -255,6 +255,20 @@ internal sealed class RequestLockSet : LockSet
     }
 
     /// <summary>
+    /// Runs the application's code, and then throws for a loss that had not been reported before, even if that code has
+    /// caught the loss.
+    /// </summary>
+    public async Task RunAndThrowIfLostAsync(Func<Task> run)
+    {
+        var unreported = Array.FindAll(watches, watch => !watch.IsReported);
+        await run();
+        foreach (var watch in unreported)
+            watch.IsReported = false;
+        if (TakeLoss(cause: null) is { } loss)
+            throw loss;
+    }
+
+    /// <summary>
     /// Returns the exception for a lost lock that has not been reported to the application yet. The caller must throw
     /// it in place of its own result or exception.
     /// </summary>

@@ -11,7 +11,7 @@ namespace Pawl.AspNetCore;
 /// <c>Response.StartAsync</c> would run them too, but it changes the reply, because the server must then expect a body.
 /// On HTTP/2, the headers would no longer end the stream, and most gRPC clients would lose the call's status.
 /// </remarks>
-internal sealed class StartingCallbacks(IHttpResponseFeature server) : IHttpResponseFeature
+internal sealed class StartingCallbacks(RequestLockSet locks, IHttpResponseFeature server) : IHttpResponseFeature
 {
     private Stack<(Func<object, Task> Callback, object State)>? pending;
 
@@ -31,7 +31,7 @@ internal sealed class StartingCallbacks(IHttpResponseFeature server) : IHttpResp
     public void OnStarting(Func<object, Task> callback, object state)
     {
         // Register with the server each time, so that it still throws if the response has started.
-        server.OnStarting(static self => ((StartingCallbacks)self).RunAsync(), this);
+        server.OnStarting(static self => ((StartingCallbacks)self).RunForServerAsync(), this);
         (pending ??= new()).Push((callback, state));
     }
 
@@ -49,4 +49,14 @@ internal sealed class StartingCallbacks(IHttpResponseFeature server) : IHttpResp
             pending?.Clear();
         }
     }
+
+    /// <summary>
+    /// Runs the callbacks when the server starts the response, and throws if a lock was lost meanwhile. The server then
+    /// replies with 500.
+    /// </summary>
+    /// <remarks>
+    /// The write that starts the response usually has <c>RequestAborted</c>, which the loss has canceled. Kestrel would
+    /// abort the connection before the first byte, and the client would silently repeat the committed work.
+    /// </remarks>
+    private Task RunForServerAsync() => locks.RunAndThrowIfLostAsync(RunAsync);
 }
