@@ -197,7 +197,7 @@ public sealed class EndpointTests
         app.Client.DefaultRequestHeaders.Add("idempotency-key", "k9");
         Assert.Equal((400, LockProblemTypes.InvalidName), await PostAsync("email"));
         var refusal = await app.Client.PostAsync($"{style}/values/s3", null);
-        Assert.Matches("NameIdentifier or .*sub", await refusal.Content.ReadAsStringAsync());
+        Assert.Matches("NameIdentifier or .*sub.*@claim:TYPE", await refusal.Content.ReadAsStringAsync());
         foreach (var claim in new[] { "sub", ClaimTypes.NameIdentifier })
             Assert.Equal(((200, "done"), "u7:t1:k9:s3"), (await PostAsync(claim), name));
 

@@ -74,7 +74,8 @@ internal sealed partial class NameTemplate
         switch (source, key)
         {
             case ("@user", null):
-                return call => Require("A signed-in user with the claim ClaimTypes.NameIdentifier or 'sub'", IdOf(call.HttpContext.User));
+                return call => Require("A signed-in user with the claim ClaimTypes.NameIdentifier or 'sub'", IdOf(call.HttpContext.User),
+                    " If the user's id is in another claim, write {@claim:TYPE} instead of {@user}.");
             case ("@claim", not null):
                 return call => Require($"The claim '{key}'", call.HttpContext.User.FindFirstValue(key));
             // Require exactly one value. If the header is repeated, the application might use another value than the
@@ -117,6 +118,6 @@ internal sealed partial class NameTemplate
     /// Returns the text of a placeholder, or throws if it is null or empty. Otherwise all requests that lack the value
     /// would share one lock.
     /// </summary>
-    private static string Require(string description, string? text) =>
-        string.IsNullOrEmpty(text) ? throw new InvalidLockNameException($"{description} is required.") : text;
+    private static string Require(string description, string? text, string advice = "") =>
+        string.IsNullOrEmpty(text) ? throw new InvalidLockNameException($"{description} is required.{advice}") : text;
 }
