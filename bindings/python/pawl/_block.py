@@ -11,11 +11,16 @@ This also prevents a leaked lock if a signal handler raises before the first lin
 releases the lock. Any other caller may drop the exit function while its work continues, as ExitStack
 does after pop_all(). Its lock stays held: the maximum hold time ends a leak, but nothing can repair
 an early release.
+
+Wrappers, ExitStack.push() and code that Nuitka has compiled look up __exit__ after __enter__. So
+__enter__ does not take the Block of a lookup that may belong to another call. It stores a new Block
+on the Lock, and refuses a second such call, because __exit__ could not tell which one is ending.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import dis
 import functools
@@ -23,8 +28,8 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Coroutine, Iterator
-from types import FrameType
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from types import CodeType, FrameType
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
 
 from . import _native as native
 from ._connection import call_in_loop
@@ -198,13 +203,15 @@ class _Exit:
         # Before Python 3.15, ExitStack looks up __exit__ on the class.
         if manager is None:
             function = functools.partial(self._exit, guard, block)
-            _last_lookup.on_class = (block, weakref.ref(function), id(caller))
+            is_statement = may_be_late = False
         else:
             function = functools.partial(self._exit, guard, block, manager)
-            is_statement = caller.f_code.co_code[caller.f_lasti] in _WITH_OPCODES
+            is_statement = _is_at_with_statement(caller)
             on_drop = block.abandon if is_statement else block.forget_manager
             guard.append(weakref.ref(function, on_drop))
-        _last_lookup.block = block
+            # While a direct call of __enter__ is open, this lookup may be the one for that call.
+            may_be_late = not is_statement and "_direct_block" in vars(manager)
+        _last_lookup.value = None if may_be_late else _Lookup(block, caller.f_code, is_statement)
         return function
 
     def _exit(
@@ -228,14 +235,32 @@ class _Exit:
             raise
 
 
-def _was_looked_up_by(block: Block, caller: FrameType) -> bool:
-    """Return whether `caller` created the block by looking up __exit__ on the class.
+def _is_at_with_statement(frame: FrameType) -> bool:
+    """Return whether the interpreter is starting a `with` statement in this frame."""
+    bytecode = frame.f_code.co_code  # can be empty in a compiled function
+    return 0 <= frame.f_lasti < len(bytecode) and bytecode[frame.f_lasti] in _WITH_OPCODES
 
-    ExitStack does that. Such a lookup does not say which Lock it is for, so the block may only go
-    to an __enter__ that is called from the same stack frame.
-    """
-    looked_up, function, frame_id = vars(_last_lookup).pop("on_class", (None, None, None))
-    return bool(looked_up is block and function() and frame_id == id(caller))
+
+class _Lookup(NamedTuple):
+    """A lookup of __exit__, whose Block the next __enter__ on the same thread may take."""
+
+    block: Block
+    function: CodeType
+    is_statement: bool
+
+    def is_for(self, manager: BlockManager[Any], caller: FrameType) -> bool:
+        """Return whether the lookup was made for the __enter__ that `caller` is calling now.
+
+        If it was made for another __enter__, its exit function would release this caller's lock.
+        """
+        is_same_function = self.function is caller.f_code
+        is_exit_stack = caller.f_globals is vars(contextlib)
+        if self.block.manager is manager:
+            # From Python 3.15, ExitStack makes the lookup in a helper function.
+            return self.is_statement or is_same_function or is_exit_stack
+        # A lookup on the class does not say which object it is for, so it may be a late one for any
+        # Lock. Trust it only in ExitStack.enter_context(), which makes it just before __enter__.
+        return is_same_function and is_exit_stack
 
 
 class BlockManager(native.Unpicklable, Generic[_Handle]):
@@ -253,18 +278,17 @@ class BlockManager(native.Unpicklable, Generic[_Handle]):
 
     def _take_block(self) -> Block:
         """Return the Block that the preceding lookup of __exit__ created, or else a new one."""
-        last: Block | None = getattr(_last_lookup, "block", None)
-        _last_lookup.block = None
-        if last and (last.manager is self or _was_looked_up_by(last, sys._getframe(2))):
-            return last
-        # __enter__ was called directly, without a lookup of __exit__. Store the block on this
+        lookup: _Lookup | None = vars(_last_lookup).pop("value", None)
+        if lookup and lookup.is_for(self, sys._getframe(2)):
+            return lookup.block
+        # __enter__ was called directly, without its own lookup of __exit__. Store the block on this
         # object, where __exit__ will find it. That works for only one such block at a time.
         block = Block(self)
         first: Block = vars(self).setdefault("_direct_block", block)
         if first is not block:
             raise UsageError(
-                "this object is in use, and a direct call of __enter__ cannot share "
-                "it: use a `with` statement, or call Client.lock() for each block"
+                "this object is in use, and cannot be shared through a wrapper, a direct call "
+                "of __enter__ or compiled code: call Client.lock() for each block"
             )
         return block
 
@@ -284,10 +308,8 @@ class BlockManager(native.Unpicklable, Generic[_Handle]):
             self._abandon_block(block)
             raise
 
-    def __aenter__(self) -> Coroutine[Any, Any, _Handle]:
-        return self._enter_async(self._take_block())
-
-    async def _enter_async(self, block: Block) -> _Handle:
+    async def __aenter__(self) -> _Handle:
+        block = self._take_block()
         try:
             handle = await self._acquire_for_async(block)
             block.begin()

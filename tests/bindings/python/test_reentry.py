@@ -4,10 +4,12 @@ import asyncio
 import contextlib
 import contextvars
 import copy
+import functools
 import gc
 import multiprocessing
 import pickle
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from unittest import mock
 
 import pytest
 from python_binding import ENVIRONMENT, is_free, pawl
@@ -208,6 +210,108 @@ def test_second_direct_enter_is_refused_before_it_acquires(client):
         assert handle.held
         lock.__exit__(None, None, None)
         assert client.inspect("s") is None
+
+
+def hold_with_late_lookup(lock):
+    """The order of a `with` statement that Nuitka has compiled."""
+    handle = lock.__enter__()
+    leave = lock.__exit__
+    yield handle
+    leave(None, None, None)
+
+
+def hold_with_late_lookup_on_class(lock):
+    handle = lock.__enter__()
+    leave = type(lock).__exit__
+    yield handle
+    leave(lock, None, None, None)
+
+
+def hold_with_push(lock):
+    with contextlib.ExitStack() as stack:
+        handle = lock.__enter__()
+        stack.push(lock)
+        yield handle
+
+
+LATE_LOOKUPS = pytest.mark.parametrize(
+    "hold", [hold_with_late_lookup, hold_with_late_lookup_on_class, hold_with_push]
+)
+
+
+@LATE_LOOKUPS
+def test_late_lookup_of_exit_releases_its_own_lock(client, hold):
+    blocks = [hold(client.lock(name)) for name in "abc"]
+    handles = [next(block) for block in blocks]
+    for ended, block in enumerate(blocks):
+        next(block, None)
+        assert [handle.held for handle in handles] == [index > ended for index in range(3)]
+
+
+@LATE_LOOKUPS
+def test_late_lookup_of_exit_refuses_a_second_block(client, hold):
+    lock = client.lock("s", limit=2)
+    for _ in range(2):
+        first = hold(lock)
+        next(first)
+        with pytest.raises(pawl.UsageError, match="in use"):
+            next(hold(lock))
+        assert client.inspect("s").holder_count == 1
+        next(first, None)
+        assert client.inspect("s") is None
+
+
+def test_wrapper_that_keeps_one_exit_function_refuses_a_second_block(client):
+    lock, wrapper = client.lock("s", limit=2), mock.MagicMock()
+    wrapper.__enter__.side_effect, wrapper.__exit__.side_effect = lock.__enter__, lock.__exit__
+    with wrapper, pytest.raises(pawl.UsageError, match="in use"):
+        wrapper.__enter__()
+    assert client.inspect("s") is None
+
+
+def test_pushed_exit_is_not_paired_with_a_later_enter_in_contextlib(client):
+    first, second = client.lock("a"), client.lock("b")
+
+    class Wrapper:
+        """Like a proxy that is written in C, it calls __enter__ without a stack frame."""
+
+        __enter__ = staticmethod(functools.partial(next, iter(second.__enter__, None)))
+
+        def __exit__(self, *error):
+            second.__exit__(*error)
+
+    with contextlib.ExitStack() as outer:
+        with contextlib.ExitStack() as inner:
+            first.__enter__()
+            inner.push(first)
+            outer.enter_context(Wrapper())
+        assert [info.name for info in client.list_locks()] == ["b"]
+
+
+def test_async_blocks_release_their_own_holds_if_the_lookup_precedes_the_await(client):
+    async def enter(lock):
+        """The order of an `async with` statement that Nuitka has compiled."""
+        entering = lock.__aenter__()
+        return lock.__aexit__, await entering
+
+    async def main():
+        lock = client.lock("s", limit=2)
+        (leave_first, first), (leave_second, second) = await enter(lock), await enter(lock)
+        await leave_first(None, None, None)
+        assert (first.held, second.held) == (False, True)
+        await leave_second(None, None, None)
+
+    asyncio.run(main())
+
+
+def test_caller_without_bytecode_can_look_up_exit(client):
+    lock = client.lock("k")
+    lock.__enter__()
+    compiled = mock.Mock(f_code=mock.Mock(co_code=b""), f_lasti=-1)  # as Nuitka's on Python 3.10
+    with mock.patch("pawl._block.sys", _getframe=lambda _: compiled):
+        leave = lock.__exit__
+    leave(None, None, None)
+    assert is_free(client, "k")
 
 
 def test_exit_stack_accepts_locks_that_were_entered_directly(client):

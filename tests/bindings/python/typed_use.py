@@ -1,5 +1,6 @@
 """./dev lint checks this with mypy. In strict mode, each `type: ignore` must hide a real error."""
 
+import contextlib
 import sqlite3
 from datetime import timedelta
 
@@ -18,6 +19,10 @@ def total(order_id: int) -> int:
 async def token() -> int:
     async with locks.lock("stock") as handle:
         return handle.token
+
+
+async def token_in_stack(stack: contextlib.AsyncExitStack) -> int:
+    return (await stack.enter_async_context(locks.lock("stock"))).token
 
 
 total("1")  # type: ignore[arg-type]
