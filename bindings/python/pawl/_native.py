@@ -165,11 +165,11 @@ class Stats(ctypes.Structure):
 
 
 SIZE = Size(ctypes.sizeof(ClientOptions), ctypes.sizeof(LockOptions))
+_FILE_NAME = {"win32": "libpawl.dll", "darwin": "libpawl.dylib"}.get(sys.platform, "libpawl.so")
 
 
 def _library_path() -> str:
-    suffix = {"win32": "dll", "darwin": "dylib"}.get(sys.platform, "so")
-    bundled = Path(__file__).with_name(f"libpawl.{suffix}")
+    bundled = Path(__file__).with_name(_FILE_NAME)
     return os.environ.get("PAWL_LIBRARY") or (str(bundled) if bundled.exists() else "libpawl.so.0")
 
 
@@ -186,7 +186,9 @@ except OSError as _error:
 def _missing(*_: object) -> NoReturn:
     raise ImportError(
         f"cannot load libpawl ({load_error}): install pawl-lock with pip, install "
-        "libpawl0, or set PAWL_LIBRARY to the library's path"
+        "libpawl0, or set PAWL_LIBRARY to the library's path. To include it in a packaged "
+        "program, pass --collect-binaries pawl to PyInstaller, or "
+        f"--include-data-files=SITE_PACKAGES/pawl/{_FILE_NAME}=pawl/{_FILE_NAME} to Nuitka"
     )
 
 

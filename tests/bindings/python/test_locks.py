@@ -385,7 +385,8 @@ with pawl.owner("request"), locks.lock("k", owner=pawl.Owner()):
 try:
     pawl.Client("memory://")
 except ImportError as error:
-    assert "/missing.so" in str(error)
+    for part in ("/missing.so", "--collect-binaries pawl", "--include-data-files="):
+        assert part in str(error)
 else:
     raise AssertionError
 """,
