@@ -89,6 +89,8 @@ class Client(native.Unpicklable):
         shared: bool = False,
         limit: int | None = None,
         renew: bool = True,
+        reentrant: bool = True,
+        label: str = "",
         owner: Owner | None = None,
         on_lost: Callable[[LockLost], object] | None = None,
         cancel_on_loss: bool = True,
@@ -116,7 +118,16 @@ class Client(native.Unpicklable):
             limit: Acquire one of this many permits of a semaphore.
             renew: Whether the lease is renewed automatically. With False, the lock expires with its
                 lease, unless you call Handle.extend().
+            reentrant: With False, this acquire waits even if an enclosing block or pawl.owner()
+                holds the lock, and nested code cannot re-enter the lock that it gets, except with
+                `owner`. A Django request still re-enters a lock that it has kept from an ended
+                block, and calls of acquire_for_transaction() in one transaction share their locks.
+            label: A description that operators see with the lock: at most 96 bytes of UTF-8,
+                without control characters. It is ignored if the acquire uses an existing owner,
+                as in a re-entry, inside pawl.owner(), or in acquire_for_transaction().
             owner: Acquire as this owner, instead of that of an enclosing block or pawl.owner().
+                Acquires with the same owner do not exclude each other, so unrelated callers must
+                not share the resulting Lock. A decorator refuses this option.
             on_lost: Called once, on a new thread, when the lock is lost or reaches max_hold, or
                 the client is closed.
             cancel_on_loss: Whether those same events cancel an `async with` block or a decorated
@@ -124,12 +135,20 @@ class Client(native.Unpicklable):
                 that the rollback can run.
 
         Raises:
-            UsageError: An option is out of range.
+            UsageError: An option is out of range, or `owner` is combined with reentrant=False.
         """
         if owner is not None and not isinstance(owner, Owner):
             raise TypeError(f"owner={owner!r}: must be a pawl.Owner")
+        if owner and not reentrant:
+            raise UsageError("reentrant=False cannot stop an owner from re-entering: omit `owner`")
+        if label:  # report an invalid label now, instead of at the first acquire
+            encode("label", label)
+            Owner(label)
         options = lock_options(wait, lease, max_hold, grace, min_hold, shared, limit, renew)
-        return Lock(names, Settings(self._connector, options, owner, on_lost, cancel_on_loss))
+        settings = Settings(
+            self._connector, options, reentrant, label, owner, on_lost, cancel_on_loss
+        )
+        return Lock(names, settings)
 
     def wait_ready(self, timeout: Duration = 5) -> None:
         """Wait until the client is connected and authenticated.

@@ -44,6 +44,8 @@ class Settings(NamedTuple):
     # garbage-collected.
     connector: Connector
     options: native.LockOptions
+    reentrant: bool
+    label: str
     owner: Owner | None
     on_lost: Callable[[LockLost], object] | None
     cancel_on_loss: bool

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import concurrent.futures
 import functools
 import inspect
+import sys
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
@@ -94,7 +97,8 @@ class Lock(BlockManager[Handle]):
         handle = self._new_handle(None)
         options = native.LockOptions.from_buffer_copy(self._settings.options)
         options.flags |= native.NO_RENEW
-        handle._acquire(options, self._settings.owner, self._settings.connector.wait_ms)
+        owner = self._settings.owner or self._new_owner()
+        handle._acquire(options, owner, self._settings.connector.wait_ms)
         return DetachedHold(handle.token, handle._connection.blocking(handle._detach))
 
     def __call__(self, function: _Function) -> _Function:
@@ -110,13 +114,22 @@ class Lock(BlockManager[Handle]):
         raises InvalidLockName for an empty value. It raises UsageError for a type whose equal
         values can print differently, such as a model or a dict.
 
+        A call also raises UsageError if a synchronous function returns a coroutine, or an
+        unfinished Future or Deferred, because that work would run after the release.
+
         Raises:
-            UsageError: A template names an unknown parameter, or the function is a generator.
+            UsageError: A template names an unknown parameter, the function is a generator, or the
+                lock has an `owner`.
         """
         # Look through other decorators, to also find a generator that @contextmanager has wrapped.
         inner = inspect.unwrap(function)
         if inspect.isgeneratorfunction(inner) or inspect.isasyncgenfunction(inner):
             raise UsageError(f"{function!r} is a generator: use `with` inside it")
+        if self._settings.owner:
+            raise UsageError(
+                f"all calls of {function!r} would share one owner, and would not exclude each "
+                "other: use `label` or `reentrant=False`, or pass `owner` to a `with` inside it"
+            )
         names_for = compile_names(self._names, function)
 
         def lock_for(*args: object, **kwargs: object) -> Lock:
@@ -128,6 +141,8 @@ class Lock(BlockManager[Handle]):
         def locked(*args: object, **kwargs: object) -> object:
             with lock_for(*args, **kwargs):
                 result = function(*args, **kwargs)
+                # Check before the release. Work that ends during the release was unprotected too.
+                is_unfinished = _is_unfinished(result)
             # Another decorator has made an `async def` look synchronous. Its body has not run yet,
             # and the lock is already released.
             if inspect.iscoroutine(result):
@@ -135,6 +150,12 @@ class Lock(BlockManager[Handle]):
                 raise UsageError(
                     f"{result.__name__} would run after the release: "
                     "put the lock decorator directly above `async def`"
+                )
+            if is_unfinished:
+                raise UsageError(
+                    f"{function!r} returned an unfinished {type(result).__name__}, whose work "
+                    "continues after the release: lock the function that does the work, or await "
+                    "the result in an `async def`. To lock only the start of the work, use `with`"
                 )
             return result
 
@@ -174,8 +195,9 @@ class Lock(BlockManager[Handle]):
 
     def _acquire_until_end_of(self, transaction: Transaction) -> Handle:
         block = TransactionBlock(None)
+        shared_owner = scope_owner() if self._settings.reentrant else None
         try:
-            with _owner.owner(scope_owner() or transaction.owner):
+            with _owner.owner(shared_owner or transaction.owner):
                 handle = self._acquire_for(block)
             transaction.loss_checks.append(handle._find_loss)
             transaction.at_end.callback(block.end)
@@ -200,30 +222,55 @@ class Lock(BlockManager[Handle]):
         """Return the owner to acquire as, which decides whether the acquire re-enters a lock.
 
         An explicit owner comes first, then that of an enclosing block or request that holds one of
-        the names, and then that of pawl.owner(). None selects a new owner, which re-enters nothing.
+        the names, and then that of pawl.owner(). Otherwise the owner is new, and re-enters nothing.
         """
-        explicit = self._settings.owner
-        owner = explicit or scope_owner()
+        explicit, reentrant = self._settings.owner, self._settings.reentrant
+        # The locks of a transaction share its owner even with reentrant=False. The transaction
+        # would otherwise wait for a name that it has acquired earlier.
+        uses_scope = reentrant or isinstance(block, TransactionBlock)
+        owner = explicit or (scope_owner() if uses_scope else None)
         # Each acquire of a semaphore must take its own permit, so it gets a new owner.
         if self._settings.options.mode == native.MODE_SEMAPHORE and not explicit:
-            return owner and Owner(owner.label)
+            return self._new_owner() or (owner and Owner(owner.label))
         blocks = _blocks_with_names(handle) if innermost.get() else []
         enclosing = [outer.hold for outer in blocks]
         request = _request.current.get()
         kept = request.reserve_reentry(handle, enclosing) if request else []
         if enclosing or kept:
-            outer_holds = [outer.hold for outer in blocks if outer.task == current_task()] + kept
+            own_holds = [outer.hold for outer in blocks if outer.task == current_task()]
+            # The block of a kept lock has ended, so reentrant=False does not apply to that lock.
+            # The request would otherwise wait for itself.
+            outer_holds = [held for held in own_holds if _allows_reentry(held, handle)] + kept
             owner = explicit or _owner_to_reenter(outer_holds, handle, block is not None) or owner
             handle._reentered = [held for held in enclosing + kept if held.owner == owner]
             for held in handle._reentered:
                 held._check_reentry(handle)
-        return owner
+        return owner or self._new_owner()
+
+    def _new_owner(self) -> Owner | None:
+        """Return a new owner with the lock's label, or None to let libpawl create one without."""
+        return Owner(self._settings.label) if self._settings.label else None
 
 
 def _literal_name(name: Name | NameFunction) -> str:
     if callable(name):
         raise UsageError("a lock whose name is a function works only as a decorator")
     return to_text(name)
+
+
+def _is_unfinished(result: object) -> bool:
+    """Return whether `result` is a Future, or a Deferred of Twisted, whose work has not ended."""
+    if isinstance(result, (asyncio.Future, concurrent.futures.Future)):
+        return not result.done()
+    defer = sys.modules.get("twisted.internet.defer")
+    if defer and isinstance(result, defer.Deferred):
+        # A Deferred that has fired is paused while one of its callbacks waits for another Deferred.
+        return bool(not result.called or result.paused)
+    return False
+
+
+def _allows_reentry(outer: Hold, inner: Hold) -> bool:
+    return outer._settings.reentrant and inner._settings.reentrant
 
 
 def _blocks_with_names(handle: Handle) -> list[Block]:
@@ -267,13 +314,17 @@ def _explain_own_hold(error: LockBusy, handle: Handle) -> None:
     """Add a hint to the error if the caller's own request or enclosing block holds the lock."""
     if handle._settings.options.limit:
         return
-    request = _request.current.get()
-    if request and request.keeps_a_name_of(handle):
+    request, blocks = _request.current.get(), _blocks_with_names(handle)
+    if any(block.is_open and not _allows_reentry(block.hold, handle) for block in blocks):
+        error.args = (
+            f"{error}. An enclosing block holds it, and reentrant=False forbids re-entry",
+        )
+    elif request and request.keeps_a_name_of(handle):
         error.args = (
             f"{error}. Its own request holds it, and may not have committed yet. Background "
             "work gets it only after that request has ended",
         )
-    elif _blocks_with_names(handle):
+    elif blocks:
         error.args = (
             f"{error}. An enclosing block holds it, but only the same task or thread "
             "re-enters without owner=handle.owner",

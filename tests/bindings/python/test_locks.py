@@ -8,7 +8,7 @@ import pickle
 import re
 import time
 import types
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
@@ -367,6 +367,47 @@ def test_decorator_refuses_work_that_would_run_after_the_release(client):
     for function in (lambda: (yield), contextlib.contextmanager(lambda: (yield))):
         with pytest.raises(pawl.UsageError, match="generator"):
             client.lock("k")(function)
+
+
+@pytest.mark.parametrize("create", [Future, asyncio.Future])
+def test_decorator_refuses_only_an_unfinished_future(client, create):
+    async def main():
+        future = create()
+        start = client.lock("k")(lambda: future)
+        with pytest.raises(pawl.UsageError, match="unfinished Future"):
+            start()
+        assert is_free(client, "k") and not future.done()
+        future.set_result(None)
+        assert start() is future
+
+    asyncio.run(main())
+
+
+def test_decorator_refuses_a_future_that_finishes_during_the_release(redis):
+    future = Future()
+
+    def observe(event):
+        if event.kind == "released":
+            future.set_result(None)
+
+    with pawl.Client(redis.url, observer=observe) as client:
+        with pytest.raises(pawl.UsageError, match="unfinished Future"):
+            client.lock("k")(lambda: future)()
+    assert future.done()
+
+
+@pytest.mark.slow
+def test_decorator_refuses_only_an_unfinished_deferred(client):
+    from twisted.internet.defer import Deferred, succeed
+
+    pending = Deferred()
+    chained = succeed(None).addCallback(lambda _: pending)
+    call = client.lock("k")(lambda deferred: deferred)
+    for deferred in (pending, chained):
+        with pytest.raises(pawl.UsageError, match="unfinished Deferred"):
+            call(deferred)
+    pending.callback(None)
+    assert [call(pending), call(chained)] == [pending, chained]
 
 
 # ---- Tests of applications ----

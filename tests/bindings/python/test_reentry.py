@@ -156,6 +156,62 @@ def test_collected_generator_holds_its_lock_until_its_block_ends(client):
     await_true(lambda: is_free(client, "k"), "the release")
 
 
+# ---- The options reentrant and label ----
+
+
+@pytest.mark.parametrize("scope", [contextlib.nullcontext, pawl.owner])
+@pytest.mark.parametrize("outer, inner", [(False, True), (True, False), (False, False)])
+def test_either_acquire_can_forbid_reentry(client, scope, outer, inner):
+    with scope(), client.lock("k", reentrant=outer) as handle:
+        with pytest.raises(pawl.LockBusy, match="reentrant=False"):
+            client.lock("k", wait=0, reentrant=inner).acquire()
+        assert count_grants(client.lock("k", owner=handle.owner)) == 4
+
+
+def test_lock_that_is_not_reentrant_shares_no_owner(client):
+    with pawl.owner():
+        assert count_grants(client.lock("k", reentrant=False)) == 1
+    with pytest.raises(pawl.UsageError, match="reentrant=False"):
+        client.lock("k", reentrant=False, owner=pawl.Owner())
+
+
+def test_owner_of_a_lost_lock_that_is_not_reentrant_gets_no_new_grant(client):
+    with pytest.raises(pawl.LockLost), client.lock("k", reentrant=False) as outer:
+        client.force_release("k", now=True)
+        with pytest.raises(pawl.LockLost):
+            client.lock("k", owner=outer.owner, renew=False).acquire()
+
+
+@pytest.mark.parametrize("options", [{}, {"reentrant": False}, {"limit": 1}])
+def test_label_is_shown_and_shares_no_owner(client, options):
+    lock = client.lock("k", label="订单", **options)
+    assert count_grants(lock) == 1
+    assert lock(lambda: pawl.current_handle().owner.label)() == "订单"
+    lock.acquire_detached()
+    assert client.inspect("k").holders[0].owner.endswith(":订单")
+
+
+def test_label_does_not_replace_an_existing_owner(client):
+    with client.lock("k", label="outer"), client.lock("k", label="inner", wait=0) as handle:
+        assert handle.owner.label == "outer"
+    with pawl.owner("request"):
+        with client.lock("k", label="job") as handle:
+            assert handle.owner.label == "request"
+        with client.lock("s", label="job", limit=2) as permit:
+            assert permit.owner.label == "job"
+
+
+@pytest.mark.parametrize("label", ["x" * 97, "two\nlines", "a\0b"])
+def test_invalid_label_is_refused_before_any_acquire(client, label):
+    with pytest.raises(pawl.UsageError, match="label"):
+        client.lock("k", label=label)
+
+
+def test_decorator_refuses_an_owner(client):
+    with pytest.raises(pawl.UsageError, match="share one owner"):
+        client.lock("k", owner=pawl.Owner())(lambda: None)
+
+
 # ---- A shared Lock ----
 
 

@@ -72,6 +72,16 @@ def sell_in_block(request):
         return sell(request)
 
 
+def sell_without_reentry(request):
+    lock = locks.lock("stock", reentrant=False)
+    with lock:
+        pass
+    with lock:  # must not wait for its own request
+        with pytest.raises(pawl.LockBusy, match="reentrant=False"):
+            locks.lock("stock").acquire()
+        return sell(request)
+
+
 def sell_in_service(request):
     return locks.lock("stock")(lambda: sell(request))()
 
@@ -141,6 +151,7 @@ VIEWS = {
     "function": locks.lock("stock")(sell),
     "class": Sell.as_view(),
     "block": sell_in_block,
+    "not-reentrant": sell_without_reentry,
     "service": sell_in_service,
 }
 urlpatterns = [

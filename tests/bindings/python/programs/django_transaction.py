@@ -77,6 +77,13 @@ class Transactions(unittest.TestCase):
             sell("a")
         self.assert_ended(sales=1)
 
+    def test_lock_that_is_not_reentrant_is_shared_only_by_the_transaction(self):
+        lock = locks.lock("a", reentrant=False)
+        with pawl.owner(), transaction.atomic():
+            self.assertEqual([acquire_for_transaction(lock).hold_count for _ in range(2)], [1, 2])
+            self.assertIsNone(locks.lock("a").try_acquire())
+        self.assert_ended(sales=0)
+
     def test_another_thread_does_not_reenter(self):
         with transaction.atomic(), ThreadPoolExecutor() as pool:
             sell("a")
