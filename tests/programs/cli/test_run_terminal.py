@@ -147,6 +147,9 @@ def test_ctrl_z_while_the_job_is_being_started(redis, top):
         await_true(
             lambda: "sleep" in read_file(f"/proc/{read_file(children).strip()}/comm"), "runs"
         )
+        # If Ctrl-Z came after the exec, the stopped job already has that name. Bash resumes the job
+        # only after it has given it the terminal. An earlier Ctrl-C would go to bash.
+        await_true(lambda: state_of(int(read_file(children))) == "S", "the job resumes")
         shell.type("\x03")
         await_true(lambda: not held(redis), "ended")
 
