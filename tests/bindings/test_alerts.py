@@ -140,6 +140,10 @@ def test_store_that_refuses_writes(deployment, create_store, incident):
         expected = {"PawlStoreCheckFailed"}
         if incident is read_only:  # a client disconnects once it notices that this is no primary
             expected.add("PawlStoreUnreachable")
+        if incident is missing_standby:
+            # A commit that waits for the standby keeps the advisory locks of its lock names. The
+            # dashboard's scan then times out on those names, and a failed scan runs no checks.
+            expected.add("PawlStoreUnreachable")
         until(lambda: deployment.alerts() & expected, deployment.alerts)
     deployment.await_clear()
 
