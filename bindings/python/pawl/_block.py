@@ -211,7 +211,8 @@ class _Exit:
             guard.append(weakref.ref(function, on_drop))
             # While a direct call of __enter__ is open, this lookup may be the one for that call.
             may_be_late = not is_statement and "_direct_block" in vars(manager)
-        _last_lookup.value = None if may_be_late else _Lookup(block, caller.f_code, is_statement)
+        lookup = _Lookup(block, current_task(), caller.f_code, is_statement)
+        _last_lookup.value = None if may_be_late else lookup
         return function
 
     def _exit(
@@ -245,6 +246,7 @@ class _Lookup(NamedTuple):
     """A lookup of __exit__, whose Block the next __enter__ on the same thread may take."""
 
     block: Block
+    task: object
     function: CodeType
     is_statement: bool
 
@@ -253,6 +255,9 @@ class _Lookup(NamedTuple):
 
         If it was made for another __enter__, its exit function would release this caller's lock.
         """
+        # A wrapper can suspend its task before __aenter__ runs, while other tasks make lookups.
+        if self.task != current_task():
+            return False
         is_same_function = self.function is caller.f_code
         is_exit_stack = caller.f_globals is vars(contextlib)
         if self.block.manager is manager:

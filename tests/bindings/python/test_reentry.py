@@ -360,6 +360,32 @@ def test_async_blocks_release_their_own_holds_if_the_lookup_precedes_the_await(c
     asyncio.run(main())
 
 
+def test_wrapper_that_yields_before_aenter_does_not_take_the_block_of_another_task(client):
+    class Delayed(pawl.Lock):
+        async def __aenter__(self):
+            await asyncio.sleep(0)
+            return await super().__aenter__()
+
+    async def hold(lock, may_leave):
+        async with lock as handle:
+            await may_leave.wait()
+            return handle.held
+
+    async def main():
+        lock, may_leave = client.lock("s", limit=2), asyncio.Event()
+        lock.__class__ = Delayed
+        first = asyncio.create_task(hold(lock, may_leave))
+        await asyncio.sleep(0)  # both tasks look up __aexit__ before either one acquires
+        with pytest.raises(pawl.UsageError, match="in use"):
+            async with lock:
+                pass
+        may_leave.set()
+        assert await first
+
+    asyncio.run(main())
+    assert client.inspect("s") is None
+
+
 def test_caller_without_bytecode_can_look_up_exit(client):
     lock = client.lock("k")
     lock.__enter__()
