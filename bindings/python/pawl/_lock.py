@@ -128,7 +128,8 @@ class Lock(BlockManager[Handle]):
         if self._settings.owner:
             raise UsageError(
                 f"all calls of {function!r} would share one owner, and would not exclude each "
-                "other: use `label` or `reentrant=False`, or pass `owner` to a `with` inside it"
+                "other: remove `owner`. Pass `label` to describe the holder, or reentrant=False to "
+                "forbid re-entry"
             )
         names_for = compile_names(self._names, function)
 
@@ -154,8 +155,8 @@ class Lock(BlockManager[Handle]):
             if is_unfinished:
                 raise UsageError(
                     f"{function!r} returned an unfinished {type(result).__name__}, whose work "
-                    "continues after the release: lock the function that does the work, or await "
-                    "the result in an `async def`. To lock only the start of the work, use `with`"
+                    "continues after the release: lock the function that does the work, or wait "
+                    "for the result before the release. To lock only the start, use `with`"
                 )
             return result
 
@@ -176,7 +177,7 @@ class Lock(BlockManager[Handle]):
         try:
             handle._acquire(options, owner, wait_ms)
         except LockBusy as error:
-            _explain_own_hold(error, handle)
+            _explain_own_hold(error, handle, block)
             raise
         return handle
 
@@ -189,7 +190,7 @@ class Lock(BlockManager[Handle]):
                 default_wait_ms or self._settings.connector.wait_ms,
             )
         except LockBusy as error:
-            _explain_own_hold(error, handle)
+            _explain_own_hold(error, handle, block)
             raise
         return handle
 
@@ -225,8 +226,8 @@ class Lock(BlockManager[Handle]):
         the names, and then that of pawl.owner(). Otherwise the owner is new, and re-enters nothing.
         """
         explicit, reentrant = self._settings.owner, self._settings.reentrant
-        # The locks of a transaction share its owner even with reentrant=False. The transaction
-        # would otherwise wait for a name that it has acquired earlier.
+        # The locks of a transaction share its owner even with reentrant=False, so that a later call
+        # can combine names from several earlier calls.
         uses_scope = reentrant or isinstance(block, TransactionBlock)
         owner = explicit or (scope_owner() if uses_scope else None)
         # Each acquire of a semaphore must take its own permit, so it gets a new owner.
@@ -237,10 +238,13 @@ class Lock(BlockManager[Handle]):
         request = _request.current.get()
         kept = request.reserve_reentry(handle, enclosing) if request else []
         if enclosing or kept:
-            own_holds = [outer.hold for outer in blocks if outer.task == current_task()]
+            own_blocks = [outer for outer in blocks if outer.task == current_task()]
+            outer_holds = [
+                outer.hold for outer in own_blocks if _allows_reentry(outer, handle, block)
+            ]
             # The block of a kept lock has ended, so reentrant=False does not apply to that lock.
             # The request would otherwise wait for itself.
-            outer_holds = [held for held in own_holds if _allows_reentry(held, handle)] + kept
+            outer_holds += kept
             owner = explicit or _owner_to_reenter(outer_holds, handle, block is not None) or owner
             handle._reentered = [held for held in enclosing + kept if held.owner == owner]
             for held in handle._reentered:
@@ -269,8 +273,12 @@ def _is_unfinished(result: object) -> bool:
     return False
 
 
-def _allows_reentry(outer: Hold, inner: Hold) -> bool:
-    return outer._settings.reentrant and inner._settings.reentrant
+def _allows_reentry(outer: Block, handle: Handle, block: Block | None) -> bool:
+    """Return whether the option `reentrant` lets the acquire of `handle` re-enter `outer`."""
+    # A transaction cannot release a lock early, so it must not wait for a name that it already has.
+    if isinstance(outer, TransactionBlock) and isinstance(block, TransactionBlock):
+        return True
+    return outer.hold._settings.reentrant and handle._settings.reentrant
 
 
 def _blocks_with_names(handle: Handle) -> list[Block]:
@@ -310,12 +318,13 @@ def _owner_to_reenter(outer_holds: list[Hold], handle: Handle, is_block: bool) -
     return owners.popitem()[1]
 
 
-def _explain_own_hold(error: LockBusy, handle: Handle) -> None:
+def _explain_own_hold(error: LockBusy, handle: Handle, block: Block | None) -> None:
     """Add a hint to the error if the caller's own request or enclosing block holds the lock."""
     if handle._settings.options.limit:
         return
-    request, blocks = _request.current.get(), _blocks_with_names(handle)
-    if any(block.is_open and not _allows_reentry(block.hold, handle) for block in blocks):
+    request = _request.current.get()
+    blocks = [outer for outer in _blocks_with_names(handle) if not outer.hold._find_loss()]
+    if any(outer.is_open and not _allows_reentry(outer, handle, block) for outer in blocks):
         error.args = (
             f"{error}. An enclosing block holds it, and reentrant=False forbids re-entry",
         )

@@ -182,6 +182,15 @@ def test_owner_of_a_lost_lock_that_is_not_reentrant_gets_no_new_grant(client):
             client.lock("k", owner=outer.owner, renew=False).acquire()
 
 
+def test_busy_error_does_not_blame_a_block_that_has_lost_the_lock(client, redis):
+    with pytest.raises(pawl.LockLost), client.lock("k", reentrant=False):
+        client.force_release("k", now=True)
+        redis("SET", "k", "another holder")
+        with pytest.raises(pawl.LockBusy) as busy:
+            client.lock("k", wait=0).acquire()
+    assert "enclosing block" not in str(busy.value)
+
+
 @pytest.mark.parametrize("options", [{}, {"reentrant": False}, {"limit": 1}])
 def test_label_is_shown_and_shares_no_owner(client, options):
     lock = client.lock("k", label="订单", **options)

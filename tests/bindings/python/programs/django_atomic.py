@@ -79,7 +79,9 @@ def sell_without_reentry(request):
     with lock:  # must not wait for its own request
         with pytest.raises(pawl.LockBusy, match="reentrant=False"):
             locks.lock("stock").acquire()
-        return sell(request)
+    for _ in range(2):
+        acquire_for_transaction(lock)
+    return sell(request)
 
 
 def sell_in_service(request):

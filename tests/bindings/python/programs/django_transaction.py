@@ -78,9 +78,9 @@ class Transactions(unittest.TestCase):
         self.assert_ended(sales=1)
 
     def test_lock_that_is_not_reentrant_is_shared_only_by_the_transaction(self):
-        lock = locks.lock("a", reentrant=False)
         with pawl.owner(), transaction.atomic():
-            self.assertEqual([acquire_for_transaction(lock).hold_count for _ in range(2)], [1, 2])
+            for names in ("a", "b", "ab"):
+                acquire_for_transaction(locks.lock(*names, reentrant=False))
             self.assertIsNone(locks.lock("a").try_acquire())
         self.assert_ended(sales=0)
 
