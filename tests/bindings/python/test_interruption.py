@@ -72,7 +72,8 @@ def test_async_work_is_canceled_and_then_raises(client, redis, reason, depth):
             await work(depth)
         assert lost.value.reason == reason
         await asyncio.sleep(0.01)  # the task is usable again
-        assert asyncio.current_task().cancelling() == 0
+        if sys.version_info >= (3, 11):
+            assert asyncio.current_task().cancelling() == 0
 
     asyncio.run(main())
 
@@ -94,6 +95,7 @@ def test_async_work_that_continues_after_a_loss_still_raises(client, cancel_on_l
     assert bool(canceled) == cancel_on_loss
 
 
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="Python 3.10 does not count cancellations")
 def test_loss_does_not_swallow_another_cancellation(client):
     async def main():
         async with client.lock("k"):
