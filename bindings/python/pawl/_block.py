@@ -42,6 +42,8 @@ _Handle = TypeVar("_Handle", bound=Hold)
 
 innermost: contextvars.ContextVar[Block | None] = contextvars.ContextVar("block", default=None)
 _last_lookup = threading.local()
+# The Lock or Handle that last refused an __enter__ of this thread or task because it was in use.
+_refused_by: contextvars.ContextVar[object] = contextvars.ContextVar("refused_by", default=None)
 # The instructions with which a `with` statement looks up __exit__, in different Python versions.
 _WITH_OPCODES = {
     dis.opmap.get(name)
@@ -76,7 +78,7 @@ class Block:
     # Set before the acquire starts, so that abandon() can clean up after an interruption at any
     # point.
     hold: Hold
-    task: object
+    task: object = None
     outer: Block | None
     # The web request that keeps the lock after the block has ended, if any.
     _request_scope: RequestScope | None = None
@@ -226,7 +228,7 @@ class _Exit:
     ) -> Any:
         if not block.is_open:  # __enter__ was called directly, or not at all
             block.abandon()
-            block = vars(manager).pop("_direct_block", None) or manager._block_without_enter()
+            block = manager._take_direct_block()
         try:
             result = self._leave(block, error)
             guard.clear()
@@ -291,11 +293,25 @@ class BlockManager(native.Unpicklable, Generic[_Handle]):
         block = Block(self)
         first: Block = vars(self).setdefault("_direct_block", block)
         if first is not block:
+            _refused_by.set(self)
             raise UsageError(
                 "this object is in use, and cannot be shared through a wrapper, a direct call "
                 "of __enter__ or compiled code: call Client.lock() for each block"
             )
         return block
+
+    def _take_direct_block(self) -> Block:
+        """Return the Block to end for an exit function that is not bound to an open one."""
+        # A caller whose __enter__ was refused may still call __exit__, as from a `finally` clause.
+        # That call must not release the lock of the thread or task that is using this object.
+        if _refused_by.get() is self:
+            block = vars(self).get("_direct_block")
+            if not block or block.task != current_task():
+                raise UsageError(
+                    "__exit__ was called after a refused __enter__: "
+                    "call Client.lock() for each block"
+                )
+        return vars(self).pop("_direct_block", None) or self._block_without_enter()
 
     def _abandon_block(self, block: Block) -> None:
         block.abandon()

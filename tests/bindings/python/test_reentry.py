@@ -277,6 +277,39 @@ def test_second_direct_enter_is_refused_before_it_acquires(client):
         assert client.inspect("s") is None
 
 
+def enter_inside_try(lock):
+    try:
+        lock.__enter__()
+    finally:
+        lock.__exit__(None, None, None)
+
+
+def push_before_enter(lock):
+    with contextlib.ExitStack() as stack:
+        stack.push(lock)
+        lock.__enter__()
+
+
+@pytest.mark.parametrize("intrude", [enter_inside_try, push_before_enter])
+def test_exit_after_a_refused_enter_does_not_end_the_block_of_another_thread(client, intrude):
+    lock = client.lock("k")
+    with ThreadPoolExecutor(max_workers=1) as pool:
+        handle = lock.__enter__()
+        assert isinstance(pool.submit(intrude, lock).exception(), pawl.UsageError)
+        assert handle.held
+        lock.__exit__(None, None, None)
+        pool.submit(intrude, lock).result()  # the refused thread can still end its own blocks
+    assert is_free(client, "k")
+
+
+def test_direct_enter_can_end_on_another_thread(client):
+    lock = client.lock("k")
+    lock.__enter__()
+    with ThreadPoolExecutor() as pool:
+        pool.submit(lock.__exit__, None, None, None).result()
+    assert is_free(client, "k")
+
+
 def hold_with_late_lookup(lock):
     """The order of a `with` statement that Nuitka has compiled."""
     handle = lock.__enter__()
