@@ -6,7 +6,6 @@ import asyncio
 import concurrent.futures
 import functools
 import inspect
-import sys
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
 
@@ -156,7 +155,8 @@ class Lock(BlockManager[Handle]):
                 raise UsageError(
                     f"{function!r} returned an unfinished {type(result).__name__}, whose work "
                     "continues after the release: lock the function that does the work, or wait "
-                    "for the result before the release. To lock only the start, use `with`"
+                    "for the result before the release. If that work needs no lock, replace the "
+                    "decorator with a `with` block"
                 )
             return result
 
@@ -262,12 +262,11 @@ def _literal_name(name: Name | NameFunction) -> str:
     return to_text(name)
 
 
-def _is_unfinished(result: object) -> bool:
+def _is_unfinished(result: Any) -> bool:
     """Return whether `result` is a Future, or a Deferred of Twisted, whose work has not ended."""
     if isinstance(result, (asyncio.Future, concurrent.futures.Future)):
         return not result.done()
-    defer = sys.modules.get("twisted.internet.defer")
-    if defer and isinstance(result, defer.Deferred):
+    if hasattr(type(result), "addBoth"):  # recognizes a Deferred without importing Twisted
         # A Deferred that has fired is paused while one of its callbacks waits for another Deferred.
         return bool(not result.called or result.paused)
     return False

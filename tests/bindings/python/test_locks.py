@@ -6,6 +6,7 @@ import ctypes
 import math
 import pickle
 import re
+import sys
 import time
 import types
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -408,6 +409,12 @@ def test_decorator_refuses_only_an_unfinished_deferred(client):
             call(deferred)
     pending.callback(None)
     assert [call(pending), call(chained)] == [pending, chained]
+
+
+def test_decorator_works_while_another_thread_imports_twisted(client, monkeypatch):
+    still_empty = types.ModuleType("twisted.internet.defer")
+    monkeypatch.setitem(sys.modules, still_empty.__name__, still_empty)
+    assert client.lock("k")(lambda: "done")() == "done"
 
 
 # ---- Tests of applications ----
