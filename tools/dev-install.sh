@@ -231,11 +231,25 @@ install_lint_tool()
     export PATH="/usr/bin:$prefix/bin:$PATH"
 }
 
-# Debian packages neither ruff nor Prettier.
+# lint_version NAME: print NAME_VERSION of lint.py.
+lint_version()
+{
+    sed -n "s/^$1_VERSION = \"\(.*\)\"\$/\1/p" "$top/tools/lint.py"
+}
+
+# Debian packages neither ruff nor Prettier, and has clang-format 14 only up to Debian 12.
 install_formatters()
 {
     install_lint_tool ruff "$(sed -n 's/^required-version = "==\(.*\)"$/\1/p' "$top/ruff.toml")"
-    install_lint_tool prettier "$(sed -n 's/^PRETTIER_VERSION = "\(.*\)"$/\1/p' "$top/tools/lint.py")"
+    install_lint_tool prettier "$(lint_version PRETTIER)"
+    command -v clang-format-14 >/dev/null || install_lint_tool clang-format-14 14.0.6
+}
+
+install_linters()
+{
+    install_formatters
+    install_lint_tool actionlint "$(lint_version ACTIONLINT)"
+    install_lint_tool biome "$(lint_version BIOME)"
 }
 
 # Puts the site's tools first in PATH, including their own python3.

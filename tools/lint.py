@@ -29,27 +29,33 @@ from cases import VERSION
 
 BUILD = Path("build")
 ABI_BASELINE = Path("tools/libpawl.abi")
+EXEMPT_LIST = Path("tools/lint-exempt.txt")
 # Versions of clang-format break lines differently. Debian 12's is the reference.
 CLANG_FORMAT_VERSION = 14
-# ./dev reads this line to install the same version.
+# ./dev reads these lines to install the same versions.
+ACTIONLINT_VERSION = "1.7.12"
+BIOME_VERSION = "2.4.10"
 PRETTIER_VERSION = "3.8.1"
 
 
 def files(*patterns):
     """Source files that match."""
-    listed = subprocess.check_output(
-        [
-            "git",
-            "-c",
-            f"safe.directory={Path.cwd()}",
-            "ls-files",
-            "-co",
-            "--exclude-standard",
-            *patterns,
-        ],
-        text=True,
-    )
-    return [path for path in listed.splitlines() if os.path.exists(path)]
+    git = ["git", "-c", f"safe.directory={Path.cwd()}"]
+    with tempfile.TemporaryDirectory() as empty:
+        # A source archive has no repository. An empty one is enough to apply .gitignore.
+        if not os.path.exists(".git"):
+            subprocess.check_call(["git", "init", "-q", "--bare", empty])
+            git += [f"--git-dir={empty}", "--work-tree=."]
+        listed = subprocess.check_output(
+            [*git, "ls-files", "-zco", "--exclude-standard", *patterns], text=True
+        )
+    return [path for path in listed.split("\0") if os.path.exists(path)]
+
+
+def new_files(*patterns):
+    """Source files that match, and that EXEMPT_LIST does not name."""
+    exempt = set(EXEMPT_LIST.read_text("utf-8").splitlines())
+    return [path for path in files(*patterns) if path not in exempt]
 
 
 def compile_commands():
@@ -89,11 +95,12 @@ def cycles():
 
 
 def clang_format(rewrite=False):
-    version = subprocess.check_output(["clang-format", "--version"], text=True)
+    program = shutil.which(f"clang-format-{CLANG_FORMAT_VERSION}") or "clang-format"
+    version = subprocess.check_output([program, "--version"], text=True)
     if f"version {CLANG_FORMAT_VERSION}." not in version:
-        raise SkipTest(f"it needs clang-format {CLANG_FORMAT_VERSION}")
+        raise SkipTest(f"it needs clang-format {CLANG_FORMAT_VERSION}, or micromamba to install it")
     options = ["-i"] if rewrite else ["--dry-run", "-Werror", "--ferror-limit=1"]
-    return run("clang-format", *options, *files("*.[ch]"))
+    return run(program, *options, *files("*.[ch]"))
 
 
 def dotnet_format(rewrite=False):
@@ -116,16 +123,29 @@ def run_ruff(*arguments):
     wanted = f"ruff {pin[1]}"
     if subprocess.getoutput("ruff --version") != wanted:
         raise SkipTest(f"it needs {wanted}, or micromamba to install it")
-    return run("ruff", *arguments, *files("*.py"))
+    return run("ruff", *arguments)
 
 
 def ruff_format(rewrite=False):
     options = [] if rewrite else ["--diff"]
-    return run_ruff("format", *options)
+    return run_ruff("format", *options, *files("*.py"))
 
 
 def ruff_check():
-    return run_ruff("check")
+    """Check for errors only. This is the check that also covers the exempt files."""
+    return run_ruff("check", "--select=E9,F", "--per-file-ignores=tests/*:F401", *files("*.py"))
+
+
+def ruff_new():
+    paths = new_files("*.py")
+    return paths and run_ruff("check", *paths)
+
+
+def biome():
+    if subprocess.getoutput("biome --version") != f"Version: {BIOME_VERSION}\n":
+        raise SkipTest(f"it needs Biome {BIOME_VERSION}, or micromamba to install it")
+    paths = new_files("*.js", "*.[cm]js")
+    return paths and run("biome", "lint", "--error-on-warnings", "--colors=off", *paths)
 
 
 def prettier(rewrite=False):
@@ -138,7 +158,7 @@ def prettier(rewrite=False):
 
 def actionlint():
     if not shutil.which("actionlint"):
-        raise SkipTest("actionlint is not installed, and Debian does not package it")
+        raise SkipTest("it needs actionlint, or micromamba to install it")
     return run("actionlint", *files(".github/workflows"))
 
 
@@ -181,17 +201,19 @@ def shellcheck():
     return run("shellcheck", "-x", *files("*.sh", "dev", ".ci/run"))
 
 
+def run_mypy(*arguments):
+    options = ["--strict", "--python-version=3.10", f"--cache-dir={BUILD}/mypy"]
+    return run(sys.executable, "-m", "mypy", *options, *arguments)
+
+
 def mypy():
-    return run(
-        sys.executable,
-        "-m",
-        "mypy",
-        "--strict",
-        "--python-version=3.10",
-        f"--cache-dir={BUILD}/mypy",
-        "bindings/python/pawl",
-        "tests/bindings/python/typed_use.py",
-    )
+    return run_mypy("bindings/python/pawl", "tests/bindings/python/typed_use.py")
+
+
+def mypy_new():
+    # Scripts in different folders can have the same module name, which one run of mypy rejects.
+    for path in new_files("*.py", ":!tests", ":!bindings/python/pawl"):
+        yield from run_mypy("--config-file=tools/mypy.ini", path)
 
 
 def luacheck():
@@ -214,25 +236,38 @@ def luacheck():
         )
 
 
-def clang_tidy():
-    """Check the shipped code. A file that passed is skipped until it, or any header, changes."""
+def run_clang_tidy(paths, headers, *options):
+    """A file that passed is skipped until it, one of the headers, or the configuration changes."""
     cache = BUILD / "tidy"
     cache.mkdir(exist_ok=True)
     commands = compile_commands()
     (cache / "compile_commands.json").write_text(json.dumps(list(commands.values())))
-    shared = b"".join(Path(path).read_bytes() for path in files("*.h", ".clang-tidy", ":!tests"))
+    shared = b"".join(Path(path).read_bytes() for path in headers + files("*.clang-tidy"))
+    tidy = ["clang-tidy", "--quiet", "-p", cache, *options]
 
     def check(path):
-        inputs = shared + commands[path]["command"].encode() + Path(path).read_bytes()
+        inputs = shared + repr([options, commands.get(path)]).encode() + Path(path).read_bytes()
         passed = cache / hashlib.sha256(inputs).hexdigest()
-        problems = [] if passed.exists() else run("clang-tidy", "--quiet", "-p", cache, path)
+        problems = [] if passed.exists() else run(*tidy, path)
         if not problems:
             passed.touch()
         return problems
 
     with ThreadPoolExecutor(int(os.environ.get("JOBS", "2"))) as pool:
-        for problems in pool.map(check, filter(commands.get, files("*.c", ":!tests"))):
+        for problems in pool.map(check, paths):
             yield from problems
+
+
+def clang_tidy():
+    shipped = filter(compile_commands().get, files("*.c", ":!tests"))
+    return run_clang_tidy(shipped, files("*.h", ":!tests"))
+
+
+def clang_tidy_new():
+    """Check the C tests. One that Meson does not build gets the flags of a file near it."""
+    headers = "|".join(map(re.escape, new_files("tests/*.h")))
+    only_new_headers = f"--header-filter=/({headers})$" if headers else "--header-filter=^$"
+    return run_clang_tidy(new_files("tests/*.c"), files("*.h"), only_new_headers)
 
 
 def by_name(*checks):
@@ -244,19 +279,22 @@ CHECKS = (
     by_name(rules, cycles, version, mutant_list, abi)
     | FORMATTERS
     | by_name(shellcheck, ruff_check, mypy, luacheck, actionlint, clang_tidy)
+    | by_name(ruff_new, mypy_new, biome, clang_tidy_new)
 )
 
 
 def run_steps(command, steps):
-    """Run {name: check}, and return whether all of them passed or were skipped."""
+    """Run {name: check}, and return whether none failed. With PAWL_REQUIRE_LINT, a skip fails."""
     failed = False
     for name, step in steps.items():
         start = time.monotonic()
         try:
             problems = list(step())
         except SkipTest as reason:
-            print(f"{command}: {name} SKIPPED: {reason}", flush=True)
-            continue
+            if os.environ.get("PAWL_REQUIRE_LINT") != "1":
+                print(f"{command}: {name} SKIPPED: {reason}", flush=True)
+                continue
+            problems = [f"PAWL_REQUIRE_LINT is set, but {name} cannot run: {reason}"]
         failed |= bool(problems)
         print(
             *problems,

@@ -7,6 +7,7 @@ permissions:
   contents: read
 
 env:
+  PAWL_REQUIRE_LINT: "1"
   PAWL_REQUIRE_STORES: "1"
   PAWL_WERROR: "1"
   TEST_JOBS: "6" # as in .ci/run
@@ -32,7 +33,7 @@ jobs:
       - uses: actions/setup-dotnet@v4
         with:
           dotnet-version: "10.0.x"
-      - uses: mamba-org/setup-micromamba@v2 # ./dev lint installs its formatters with it
+      - uses: mamba-org/setup-micromamba@v2 # ./dev lint installs actionlint and other tools
         if: matrix.image == 'debian:12'
       - run: ./dev lint
         if: matrix.image == 'debian:12'
