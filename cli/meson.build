@@ -41,6 +41,7 @@ cli_sources = cli_shared_sources + files(
   'cmd/verify.c',
   'common/lock_request.c',
   'common/start_record.c',
+  'common/turn.c',
   'run/child.c',
   'run/frontend.c',
   'run/run.c',

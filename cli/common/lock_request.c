@@ -12,6 +12,7 @@
 #include "common/lock_info.h"
 #include "common/options.h"
 #include "common/start_record.h"
+#include "common/turn.h"
 #include "output/format.h"
 #include "output/message.h"
 #include "sys/clock.h"
@@ -19,6 +20,7 @@
 #define DEFAULT_LEASE_MS 30000
 #define REPORT_AFTER_MS 2000
 #define RECHECK_INTERVAL_MS 200
+#define TURN_INTERVAL_MS 20
 /* The retry delay is the clock's nanoseconds modulo this number. It is a prime, so that even a
  * clock with coarse steps gives all delays. */
 #define RETRY_JITTER_MS 1999
@@ -363,6 +365,24 @@ static void on_acquire_result(void *arg, int result, struct pawl_lock *lock)
     request->recheck_ms = now_ms + RECHECK_INTERVAL_MS;
 }
 
+/* Schedules another try for the turn, or reports the lock as busy if the wait timeout has ended.
+ * The wait is explained at once: if the two runs are in one pipeline, it may never end. */
+static void wait_for_turn(struct lock_request *request)
+{
+    if (lock_request_remaining_ms(request) == 0) {
+        request->busy_reason = _("another nested run holds the lock");
+        finish_request(request, PAWL_EBUSY, NULL);
+        return;
+    }
+    if (!request->turn_reported)
+        print_notice(_("waiting for '%s': another nested run holds it; if both must run at once, "
+                       "as in a pipeline, give them --owner \"$PAWL_OWNER\""),
+                     request->args->display_name);
+    request->turn_reported = true;
+    request->state = REQUEST_WAITING_FOR_TURN;
+    request->recheck_ms = boot_ns() / NS_PER_MS + TURN_INTERVAL_MS;
+}
+
 /* Acquires the lock as the owner of the enclosing pawl run if that owner still holds it, and
  * otherwise as a new owner. Without this check, two processes that have outlived the enclosing run
  * would use the same owner, and would not exclude each other. */
@@ -375,7 +395,12 @@ static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
     pawl_lock_info_free(info);
     if (!checking)
         return;
-    if (holds) {
+    if (!holds) {
+        turn_release(request->turn);
+    } else if (!turn_try_acquire(request->turn)) {
+        wait_for_turn(request);
+        return;
+    } else {
         pawl_owner_free(request->owner);
         request->owner = NULL;
         result = pawl_owner_parse(request->inherited_owner, &request->owner);
@@ -537,6 +562,12 @@ void lock_request_tick(struct lock_request *request)
 
         if (rc < 0)
             finish_request(request, rc, NULL);
+    } else if (request->state == REQUEST_WAITING_FOR_TURN) {
+        /* Check the owner again, because the enclosing run may have ended during the wait. */
+        if (turn_try_acquire(request->turn))
+            lock_request_start(request);
+        else
+            wait_for_turn(request);
     } else if (request->state == REQUEST_NOT_READY || lock_request_remaining_ms(request) != 0) {
         lock_request_start(request);
     } else {

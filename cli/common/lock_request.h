@@ -10,6 +10,7 @@
 #include <pawl.h>
 
 #include "common/options.h"
+#include "common/turn.h"
 
 #define NOT_GIVEN INT64_MIN /* value of a duration option that the command line has not set */
 
@@ -49,6 +50,7 @@ enum lock_request_state {
     /* Checking whether the enclosing pawl run still holds the lock, so that it can be
      * re-entered. */
     REQUEST_CHECKING_OWNER,
+    REQUEST_WAITING_FOR_TURN, /* another nested run has re-entered the lock */
     REQUEST_WAITING,
     /* The acquire has failed although no other holder is known, and is retried at recheck_ms. */
     REQUEST_NOT_READY,
@@ -62,6 +64,7 @@ struct lock_request {
     /* If this command runs inside a pawl run of the same lock, the owner with which it can re-enter
      * that lock. Otherwise NULL. */
     const char *inherited_owner;
+    const struct turn *turn; /* what the command needs before it may use inherited_owner */
     /* Give up only if a competitor, meaning another owner, really holds the lock. If the acquire
      * fails without one, as in an outage or when no client wins a Redlock majority, keep trying
      * despite the wait timeout, for up to 2 minutes in total. Otherwise a scheduled job could be
@@ -93,6 +96,7 @@ struct lock_request {
      * The command then fails, even with --on-busy skip. */
     bool is_stuck;
     bool wait_reported;
+    bool turn_reported;
     bool outage_reported;
     bool canceled;
     bool max_hold_reported;

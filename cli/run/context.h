@@ -16,6 +16,7 @@
 #include <sys/types.h>
 
 #include "common/lock_request.h"
+#include "common/turn.h"
 #include "output/format.h"
 #include "output/message.h"
 #include "sys/clock.h"
@@ -49,6 +50,7 @@ struct run {
     /* If this command runs inside another pawl run of the same lock, the owner with which it can
      * re-enter that lock. Otherwise NULL. */
     const char *outer_owner;
+    struct turn turn;    /* valid if outer_owner is set */
     const char *on_busy; /* the value of --on-busy: "fail", "skip" or NULL */
     bool new_owner;
     bool no_renew;
