@@ -40,7 +40,7 @@ BUILT_ON = {
 PYTHON_LAYERS = [
     {"_native"},
     {"_errors"},
-    {"_green", "_http", "_options", "_records", "_transaction", "_values"},
+    {"_green", "_http", "_options", "_records", "_refusal", "_task", "_transaction", "_values"},
     {"_credentials", "_names", "_owner"},
     {"_atomic", "_connection"},
     {"_hold"},

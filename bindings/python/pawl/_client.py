@@ -126,8 +126,8 @@ class Client(native.Unpicklable):
                 without control characters. It is ignored if the acquire uses an existing owner,
                 as in a re-entry, inside pawl.owner(), or in acquire_for_transaction().
             owner: Acquire as this owner, instead of that of an enclosing block or pawl.owner().
-                Acquires with the same owner do not exclude each other, so unrelated callers must
-                not share the resulting Lock. A decorator refuses this option.
+                Acquires with the same owner do not exclude each other. So the resulting Lock
+                refuses a second concurrent thread or task, a forked child, and use as a decorator.
             on_lost: Called once, on a new thread, when the lock is lost or reaches max_hold, or
                 the client is closed.
             cancel_on_loss: Whether those same events cancel an `async with` block or a decorated

@@ -8,11 +8,14 @@ import functools
 import gc
 import multiprocessing
 import pickle
+import queue
+import threading
+import weakref
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from unittest import mock
 
 import pytest
-from python_binding import ENVIRONMENT, is_free, pawl
+from python_binding import ENVIRONMENT, is_free, pawl, run_python, with_client
 
 from cases import await_true
 
@@ -221,6 +224,138 @@ def test_decorator_refuses_an_owner(client):
         client.lock("k", owner=pawl.Owner())(lambda: None)
 
 
+# ---- A Lock with an owner ----
+
+
+@pytest.mark.parametrize("options", [{}, {"limit": 2}])
+@pytest.mark.parametrize("method", ["acquire", "try_acquire", "acquire_detached", "__enter__"])
+def test_lock_with_an_owner_refuses_a_second_thread(client, options, method):
+    lock = client.lock("k", owner=pawl.Owner(), **options)
+    with ThreadPoolExecutor(1) as pool:
+        with lock, lock:
+            with pytest.raises(pawl.UsageError, match="would let both in"):
+                pool.submit(getattr(lock, method)).result()
+        assert pool.submit(count_grants, lock).result() == 4
+
+
+def test_lock_with_an_owner_refuses_a_second_task(client):
+    lock = client.lock("k", owner=pawl.Owner())
+
+    async def enter():
+        async with lock:
+            await asyncio.sleep(0)
+
+    async def main():
+        first, second = await asyncio.gather(enter(), enter(), return_exceptions=True)
+        assert first is None and isinstance(second, pawl.UsageError)
+        await enter()
+
+    asyncio.run(main())
+
+
+def test_lock_with_an_owner_stays_in_use_after_its_thread_has_ended(client):
+    lock, outcomes = client.lock("k", owner=pawl.Owner()), []
+    for _ in range(3):  # each thread can get the id of the previous one
+        with ThreadPoolExecutor(1) as pool:
+            outcomes.append(pool.submit(lock.acquire))
+    assert [bool(outcome.exception()) for outcome in outcomes] == [False, True, True]
+
+
+def test_failed_acquire_does_not_keep_a_lock_with_an_owner_in_use(client):
+    lock = client.lock("k", owner=pawl.Owner(), wait=0)
+    with client.lock("k"), pytest.raises(pawl.LockBusy) as _kept_with_its_handle:
+        lock.acquire()
+    with ThreadPoolExecutor(1) as pool:
+        assert pool.submit(count_grants, lock).result() == 4
+
+
+def test_readers_may_share_a_lock_with_an_owner(client):
+    lock = client.lock("k", owner=pawl.Owner(), shared=True)
+    with lock, ThreadPoolExecutor(1) as pool:
+        assert pool.submit(count_grants, lock).result() == 4
+
+
+def test_lock_with_an_owner_refuses_a_forked_child(redis):
+    code = """
+lock = client.lock("k", owner=pawl.Owner())
+with lock as handle:
+    owner = handle.owner
+    if os.fork() == 0:
+        try:
+            lock.acquire()
+        except pawl.UsageError as error:
+            print(error)
+        with client.lock("k", owner=owner, wait=0):
+            print("shared on purpose", flush=True)
+        os._exit(0)
+    os.wait()"""
+    output = run_python(*with_client(redis.url, code))
+    assert "would let both in" in output and "shared on purpose" in output
+
+
+# ---- Chains of overlapping blocks ----
+
+ROUNDS = 50
+
+
+def chain_of_tasks(client, on_round):
+    async def step(number, tasks):
+        async with client.lock("k") as handle:
+            if on_round(number, handle):
+                tasks.append(asyncio.create_task(step(number + 1, tasks)))
+
+    async def main():
+        tasks = []
+        await step(0, tasks)
+        while tasks:
+            await tasks.pop(0)
+
+    asyncio.run(main())
+
+
+def chain_of_threads(client, on_round):
+    def step(number):
+        with client.lock("k") as handle:
+            if on_round(number, handle):
+                calls.append(pool.submit(contextvars.copy_context().run, step, number + 1))
+
+    calls = []
+    with ThreadPoolExecutor(2) as pool:
+        step(0)
+        while calls:
+            calls.pop(0).result()
+
+
+def chain_of_blocks(client, on_round, name=str):
+    previous = contextlib.ExitStack()
+    for number in range(ROUNDS + 1):
+        with previous:
+            previous = contextlib.ExitStack()
+            on_round(number, previous.enter_context(client.lock(name(number))))
+    previous.close()
+
+
+def chain_of_reentries(client, on_round):
+    chain_of_blocks(client, on_round, name=lambda _: "k")
+
+
+@pytest.mark.parametrize(
+    "chain", [chain_of_tasks, chain_of_threads, chain_of_blocks, chain_of_reentries]
+)
+def test_chain_of_overlapping_blocks_frees_its_old_handles(client, chain):
+    handles, n_alive = weakref.WeakSet(), []
+
+    def on_round(number, handle):
+        handles.add(handle)
+        if number == ROUNDS:
+            gc.collect()
+            n_alive.append(len(handles))
+        return number < ROUNDS
+
+    chain(client, on_round)
+    assert n_alive[0] < 10
+
+
 # ---- A shared Lock ----
 
 
@@ -300,6 +435,81 @@ def test_exit_after_a_refused_enter_does_not_end_the_block_of_another_thread(cli
         lock.__exit__(None, None, None)
         pool.submit(intrude, lock).result()  # the refused thread can still end its own blocks
     assert is_free(client, "k")
+
+
+@contextlib.contextmanager
+def worker_of_a_pool():
+    with ThreadPoolExecutor(1) as pool:
+        yield lambda *call: pool.submit(*call).exception()
+
+
+@contextlib.contextmanager
+def worker_with_its_own_loop():
+    calls, errors = queue.Queue(), queue.Queue()
+
+    def work():
+        for function, *arguments in iter(calls.get, None):
+            try:
+                function(*arguments)
+                errors.put(None)
+            except pawl.UsageError as error:
+                errors.put(error)
+
+    thread = threading.Thread(target=work)
+    thread.start()
+    try:
+        yield lambda *call: calls.put(call) or errors.get()
+    finally:
+        calls.put(None)
+        thread.join()
+
+
+@pytest.mark.parametrize("worker", [worker_of_a_pool, worker_with_its_own_loop])
+def test_thread_that_was_refused_in_an_earlier_job_can_end_a_later_block(client, worker):
+    lock = client.lock("k")
+    with worker() as error_of:
+        handle = lock.__enter__()
+        assert isinstance(error_of(lock.__enter__), pawl.UsageError)
+        assert isinstance(error_of(lock.__exit__, None, None, None), pawl.UsageError)
+        assert handle.held
+        lock.__exit__(None, None, None)
+        for _ in range(2):
+            lock.__enter__()
+            assert error_of(lock.__exit__, None, None, None) is None
+            assert is_free(client, "k")
+
+
+def exit_in_finally(lock, meanwhile):
+    try:
+        lock.__enter__()
+    finally:
+        meanwhile()
+        lock.__exit__(None, None, None)
+
+
+def exit_after_ignoring_the_refusal(lock, meanwhile):
+    def try_enter():
+        with contextlib.suppress(pawl.UsageError):
+            lock.__enter__()
+
+    try_enter()
+    meanwhile()
+    lock.__exit__(None, None, None)
+
+
+@pytest.mark.parametrize("intrude", [exit_in_finally, exit_after_ignoring_the_refusal])
+def test_exit_after_a_refused_enter_does_not_end_a_later_block(client, intrude):
+    lock, handles = client.lock("k"), []
+
+    def replace_block():
+        lock.__exit__(None, None, None)
+        handles.append(lock.__enter__())
+
+    with ThreadPoolExecutor(1) as holder:
+        holder.submit(lock.__enter__).result()
+        with pytest.raises(pawl.UsageError, match="after a refused __enter__"):
+            contextvars.Context().run(intrude, lock, lambda: holder.submit(replace_block).result())
+    assert handles[0].held
 
 
 def test_direct_enter_can_end_on_another_thread(client):
