@@ -167,38 +167,6 @@ def test_missing_library_says_what_to_install():
         xunit(*scenario("ExcludeAndReenter"), PAWL_URL="memory://", PAWL_LIBRARY=NO_LIBRARY)
 
 
-@pytest.mark.slow
-def test_nested_calls_reenter_on_dotnet_11_with_and_without_runtime_async(tmp_path):
-    dotnet_sdk.run(
-        "restore", HERE / "runtime_async", "--artifacts-path", tmp_path, "--disable-build-servers"
-    )
-    packages = dotnet_sdk.NUGET_CACHE
-    [runtime] = packages.glob("microsoft.netcore.app.runtime.*/11.0.0/runtimes/*")
-    compiler = packages / "microsoft.net.compilers.toolset/5.12.0/tasks/netcore/bincore/csc.dll"
-    for part in ("lib/net11.0", "native"):
-        shutil.copytree(
-            runtime / part, tmp_path / "shared/Microsoft.NETCore.App/11.0.0", dirs_exist_ok=True
-        )
-    (tmp_path / "host/fxr/11.0.0").mkdir(parents=True)
-    shutil.copy(runtime / "native/libhostfxr.so", tmp_path / "host/fxr/11.0.0")
-    for file in (dotnet_sdk.find(), TESTS.parent / "Pawl.dll", TESTS.parent / "libpawl.so"):
-        shutil.copy(file, tmp_path)
-    framework = {"name": "Microsoft.NETCore.App", "version": "11.0.0"}
-    (tmp_path / "app.runtimeconfig.json").write_text(
-        json.dumps({"runtimeOptions": {"framework": framework}})
-    )
-    references = ["Pawl.dll", *packages.glob("microsoft.netcore.app.ref/11.0.0/ref/*/*.dll")]
-
-    def run(*arguments):
-        command = [tmp_path / "dotnet", "exec", "--roll-forward", "Major", *arguments]
-        return subprocess.check_output(command, cwd=tmp_path, env=dotnet_sdk.ENVIRONMENT, text=True)
-
-    for feature, method_kind in (("off", "IL"), ("on", "Async")):
-        options = [f"-features:runtime-async={feature}", *(f"-r:{file}" for file in references)]
-        run(compiler, "-out:app.dll", *options, HERE / "runtime_async/Program.cs")
-        assert run("app.dll").strip() == method_kind
-
-
 def test_four_languages_lose_no_update(redis, tmp_path):
     counter, program, times = tmp_path / "count", tmp_path / "counter", 25
     counter.write_text("0")

@@ -211,7 +211,7 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
     /// such as a <c>LockRequest</c> parameter, returns false, because the author of this call could not fix the
     /// warning.
     /// </summary>
-    private static bool IsReentrant(IOperation request) => request switch
+    internal static bool IsReentrant(IOperation request) => request switch
     {
         { Type.SpecialType: SpecialType.System_String } => true,
         IConversionOperation conversion => IsReentrant(conversion.Operand),

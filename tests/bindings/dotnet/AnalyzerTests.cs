@@ -274,11 +274,24 @@ public sealed class AnalyzerTests
         Assert.Equal(warns ? ["PAWL005"] : [], problems.Select(problem => problem.Id));
     }
 
-    public enum Form { Right, Escapes, LosesReentry, Unchecked }
+    public enum Form { Right, Escapes, LosesReentry, Unchecked, BlocksAndAwaits }
 
     /// <summary>Right and wrong ways to use a handle. Each is the body of a loop in AnalyzeLoopAsync.</summary>
     public static readonly TheoryData<Form, string> Forms = new()
     {
+        // A blocking acquire in an async method.
+        { Form.BlocksAndAwaits, "using var h = locks.Acquire(name); await Work();" },
+        { Form.BlocksAndAwaits, "using (locks.Acquire(name)) await Work();" },
+        { Form.BlocksAndAwaits, "using (var h = locks.TryAcquire(name)) if (h != null) await Work();" },
+        { Form.BlocksAndAwaits, "var h = locks.Acquire(name); using (h) await Work();" },
+        { Form.BlocksAndAwaits, "ILockHandle h = null; try { h = locks.Acquire(name); await Work(); } finally { h?.Dispose(); }" },
+        { Form.BlocksAndAwaits, "_ = Task.Run(async () => { using var h = locks.Acquire(name); await Work(); });" },
+        { Form.Right, "await Work(); using var h = locks.Acquire(name); Step();" },
+        { Form.Right, "using (locks.Acquire(name)) Step(); await Work();" },
+        { Form.Right, "var h = locks.Acquire(name); Step(); await h.DisposeAsync(); await Work();" },
+        { Form.Right, "using var h = locks.Acquire(name); Task.Run(async () => await Work()).Wait();" },
+        { Form.Right, "using var h = locks.Acquire(new(name) { Reentrant = false }); await Work();" },
+
         // The handle stays in its method, or its lock does not re-enter.
         { Form.Right, "await using var h = await locks.AcquireAsync(name); await Task.Run(() => WorkAsync(h));" },
         { Form.Right, "using (var h = locks.Acquire(name)) WorkAsync(h).Wait();" },
@@ -508,6 +521,7 @@ public sealed class AnalyzerTests
         {
             Form.Escapes => ("PAWL003", "Reentrant = false"),
             Form.LosesReentry => ("PAWL003", "waits for its own lock.*return the PendingLock"),
+            Form.BlocksAndAwaits => ("PAWL007", "Await (Try)?AcquireAsync instead"),
             _ => ("PAWL006", "Check the handle for null"),
         };
         var problem = Assert.Single(problems);

@@ -115,7 +115,8 @@ public sealed class ReentryTests : IDisposable
         var outer = await locks.AcquireAsync("k");
         var leave = new TaskCompletionSource();
         var first = PassUnder("k", leave.Task);
-        await Eventually(() => section.Peak == 1);
+        using (outer.Lend())
+            await Eventually(() => section.Peak == 1);
         var others = Twenty(() => PassUnder("k"));
         await outer.DisposeAsync();
         leave.SetResult();
@@ -129,10 +130,11 @@ public sealed class ReentryTests : IDisposable
         await using var outer = await locks.AcquireAsync("k");
         var leave = new TaskCompletionSource();
         var grandchild = Task.CompletedTask;
-        await locks.RunAsync("k", (_, _) =>
+        await locks.RunAsync("k", async (parent, _) =>
         {
             grandchild = PassUnder("k", leave.Task);
-            return Eventually(() => section.Peak == 1);
+            using (parent.Lend())
+                await Eventually(() => section.Peak == 1);
         });
         Assert.False(await locks.CanEnter("k", Short));
         leave.SetResult();
@@ -229,6 +231,7 @@ public sealed class ReentryTests : IDisposable
         await Fails<LockUsageException>(() => locks.AcquireAsync(new("k", "pawl:reserved")));
         using var cancel = new CancellationTokenSource();
         var leave = new TaskCompletionSource();
+        using var loan = outer.Lend();
         var inside = PassUnder("k", leave.Task);
         var waiting = locks.AcquireAsync("k", null, cancel.Token);
         cancel.Cancel();

@@ -1,4 +1,4 @@
-// Re-entry in an application for .NET 11. test_dotnet.py compiles it with and without runtime async.
+// Re-entry in an application for .NET 11. test_dotnet_runtimes.py compiles it with and without runtime async.
 using System;
 using System.Linq;
 using System.Threading;

@@ -38,8 +38,8 @@ internal static partial class Log
     public static partial void CredentialsFailed(this ILogger logger, Exception error);
 
     [LoggerMessage(7, LogLevel.Warning,
-        "Lock {LockName} was disposed while a task that had re-entered it was still running, so the two did not exclude "
-        + "each other. Set Reentrant = false, or await that task. This is logged only once")]
+        "Lock {LockName} was disposed, or its Lend block ended, while a task that had re-entered it was still running, so the "
+        + "two did not exclude each other. Set Reentrant = false, or await that task. This is logged only once")]
     public static partial void ReentryOutlivesHolder(this ILogger logger, string lockName);
 
     [LoggerMessage(8, LogLevel.Error, "Lock {LockName} with token {FencingToken} was lost: it has reached its maximum"
@@ -71,4 +71,8 @@ internal static partial class Log
     [LoggerMessage(15, LogLevel.Error, "{Service} has failed, but has not stopped yet. Until it stops, it keeps lock {LockName},"
         + " and no other instance can lead")]
     public static partial void FailedLeaderKeepsLock(this ILogger logger, string service, string lockName);
+
+    [LoggerMessage(16, LogLevel.Error, "pawl cannot see which task awaits which on .NET {Version}, so nested calls wait for"
+        + " their own lock instead of re-entering it. Upgrade pawl, or put them inside 'using (handle.Lend())'. This is logged only once")]
+    public static partial void RuntimeNotSupported(this ILogger logger, Version version);
 }

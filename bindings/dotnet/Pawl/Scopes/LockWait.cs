@@ -25,10 +25,9 @@ internal sealed record LockWait(
     public Task<ILockHandle> AcquireAsync(LockRequest request) =>
         Blocking ? Task.FromResult(Acquire(request)) : Provider.AcquireAsync(request, Remaining, CancellationToken).AsTask();
 
-    /// <summary>Waits to enter the semaphore. Returns false if the timeout ends first.</summary>
-    public Task<bool> EnterAsync(SemaphoreSlim semaphore) => Blocking
-        ? Task.FromResult(semaphore.Wait(Remaining, CancellationToken))
-        : semaphore.WaitAsync(Remaining, CancellationToken);
+    /// <summary>Waits until the caller may re-enter the frame.</summary>
+    public Task<Admission> EnterAsync(ReentryFrame frame) =>
+        new ReentryWait(frame, Remaining, Blocking, CancellationToken).RunAsync(throughScope: true);
 
     /// <summary>Waits for the task to complete. Returns false if the timeout ends first.</summary>
     public async Task<bool> UntilAsync(Task signal)

@@ -1,0 +1,159 @@
+using System.Collections.Concurrent;
+using Microsoft.AspNetCore.Http;
+using Microsoft.Extensions.DependencyInjection;
+using Pawl.AspNetCore;
+
+/// <summary>An acquire re-enters only while the holder is calling it or waiting for it, or has lent its lock.</summary>
+public sealed class HolderWaitTests : IDisposable
+{
+    private readonly RecordingLogger log = new();
+    private readonly LockProvider locks;
+
+    public HolderWaitTests() => locks = Connect(NewMemoryUrl(), log);
+
+    public static TheoryData<string> Names => [.. Forms.Names];
+    public static TheoryData<string> Styles => EndpointTests.Styles;
+
+    public void Dispose() => locks.Dispose();
+
+    [Theory, MemberData(nameof(Names))]
+    public async Task OnlyANestedCallReenters(string form) => Assert.Null(await Forms.CheckAsync(locks, form));
+
+    [Fact]
+    public async Task ATaskThatIsNotAwaitedGetsANewGrantAfterTheRelease()
+    {
+        var holder = await locks.AcquireAsync("k");
+        var started = locks.AcquireAsync("k").AsTask();
+        await Task.Delay(Short);
+        await holder.DisposeAsync();
+        await using var next = await started;
+        Assert.True(next.FencingToken > holder.FencingToken);
+    }
+
+    [Fact]
+    public async Task ATaskThatIsNotAwaitedCanBeCanceledAndLearnsOfALoss()
+    {
+        await using var holder = await locks.AcquireAsync("k");
+        using var cancel = new CancellationTokenSource();
+        Task canceled = locks.AcquireAsync("k", Timeout.InfiniteTimeSpan, cancel.Token).AsTask(), lost = locks.AcquireAsync("k").AsTask();
+        cancel.Cancel();
+        await Eventually(() => canceled.IsCanceled);
+        await locks.ForceReleaseAsync("k");
+        await Assert.ThrowsAsync<LockLostException>(() => lost.WaitAsync(Long));
+    }
+
+    [Fact]
+    public async Task AHolderWhoseAcquireHadAlreadyEndedIsKnown()
+    {
+        var stock = new Stock(locks);
+        var pending = locks.AcquireAsync(stock.Name);
+        await pending.AsTask();
+        await using var holder = await pending;
+        await stock.AttemptAsync().WaitAsync(Long);
+        Assert.NotNull(stock.Refusal);
+    }
+
+    [Fact]
+    public async Task ABlockingTaskReentersOnceTheHolderAwaitsIt()
+    {
+        var stock = new Stock(locks);
+        async Task UpdateOnceSuspendedAsync()
+        {
+            await stock.Suspended;
+            stock.Update();
+        }
+
+        await using var holder = await locks.AcquireAsync(stock.Name);
+        var started = UpdateOnceSuspendedAsync();
+        _ = stock.AwaitAttemptAsync();
+        await stock.WorkAsync(200);
+        await started;
+        Assert.Equal((2, false), (stock.Updates, stock.HasOverlapped));
+    }
+
+    [Fact]
+    public async Task ManyTasksOfWhenAllTakeTurnsOnSeveralLocks()
+    {
+        Stock first = new(locks), second = new(locks);
+        await using var outer = await locks.AcquireAsync(first.Name);
+        await using var inner = await locks.AcquireAsync(second.Name);
+        await Task.WhenAll(Enumerable.Range(0, 90).Select(i => (i % 3) switch
+        {
+            0 => first.UpdateAsync(),
+            1 => second.UpdateLaterAsync(),
+            _ => locks.RunAsync(first.Name, _ => second.UpdateAsync()),
+        }));
+        Assert.Equal((30, 60, false), (first.Updates, second.Updates, first.HasOverlapped || second.HasOverlapped));
+    }
+
+    [Fact]
+    public async Task ATaskThatWaitsBehindABorrowerDoesNotEnterAfterTheLoan()
+    {
+        await using var holder = await locks.AcquireAsync("k");
+        var loan = holder.Lend();
+        var borrower = await locks.AcquireAsync("k").AsTask();
+        var late = locks.AcquireAsync("k", Seconds(1)).AsTask();
+        loan.Dispose();
+        loan.Dispose();
+        await borrower.DisposeAsync();
+        await Assert.ThrowsAsync<LockBusyException>(() => late.WaitAsync(Long));
+        await Eventually(() => log.Named("ReentryOutlivesHolder").Any());
+        using (holder.Lend())
+            Assert.True(await locks.CanEnter("k", Long).WaitAsync(Long));
+    }
+
+    [Fact]
+    public async Task ALoanDoesNotAdmitOtherCallers()
+    {
+        var lent = new TaskCompletionSource();
+        var stranger = lent.Task.ContinueWith(_ => locks.CanEnter("k", Short), TaskScheduler.Default).Unwrap();
+        await using var holder = await locks.AcquireAsync("k");
+        using var loan = holder.Lend();
+        lent.SetResult();
+        Assert.False(await stranger);
+    }
+
+    [Theory]
+    [InlineData(true)]
+    [InlineData(false)]
+    public async Task TheWorkOfAScopeAdmitsOnlyWhatItAwaitsOrLendsTo(bool reentrant)
+    {
+        await using var services = new ServiceCollection().AddPawl(NewMemoryUrl()).BuildServiceProvider();
+        await using var scope = services.CreateAsyncScope();
+        await scope.Locks.RunAndHoldAsync(new("k") { Reentrant = reentrant }, async _ =>
+        {
+            await scope.Locks.HoldAsync("k");
+            var busy = await Assert.ThrowsAsync<LockBusyException>(() => scope.Locks.HoldAsync("k", Short).WaitAsync(Long));
+            Assert.Contains("handle.Lend()", busy.Message);
+            using (scope.Locks.GetLock("k").Lend())
+                await scope.Locks.HoldAsync("k").WaitAsync(Long);
+        });
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task AnEndpointAndItsMiddlewareAdmitOnlyWhatTheyAwaitOrLendTo(string style)
+    {
+        await using var app = await WebApp.StartAsync();
+        var entered = new ConcurrentQueue<bool>();
+        async Task TryEachAsync(HttpContext http)
+        {
+            var name = http.GetLock().Name;
+            entered.Enqueue(await app.Locks.CanEnter(name, Long));
+            await Task.Yield();
+            app.Locks.Acquire(name).Dispose();
+            entered.Enqueue(await app.Locks.CanEnter(name, Short).WaitAsync(Long));
+            using (http.GetLock().Lend())
+                entered.Enqueue(await app.Locks.CanEnter(name, Long).WaitAsync(Long));
+        }
+
+        app.Work.Run = (http, _) => TryEachAsync(http);
+        app.Work.Middleware = async (http, next) =>
+        {
+            await next();
+            await TryEachAsync(http);
+        };
+        Assert.Equal(200, (await app.PostAsync($"{style}/order/1")).Status);
+        await app.ReleasedAsync();
+        Assert.Equal([true, false, true, true, false, true], entered);
+    }
+}

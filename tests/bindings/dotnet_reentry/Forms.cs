@@ -1,0 +1,212 @@
+using System.Runtime.CompilerServices;
+using Pawl;
+
+/// <summary>The ways in which a holder can reach a second acquire of its lock, and what must happen in each.</summary>
+static class Forms
+{
+    /// <summary>The holder is calling or waiting, so each form must make two updates, one after the other.</summary>
+    private static readonly Dictionary<string, Func<Stock, Task>> Nested = new()
+    {
+        ["awaited"] = Holding(Twice(stock => stock.UpdateAsync())),
+        ["awaited under three holders"] = Holding(Holding(Holding(Twice(stock => stock.UpdateLaterAsync())))),
+        ["awaited 2,000 calls deep"] = Holding(Twice(stock => DescendAsync(stock, 2000))),
+        ["after Yield and ConfigureAwait"] = Holding(async stock =>
+        {
+            await Task.Yield();
+            await stock.UpdateLaterAsync().ConfigureAwait(false);
+            await stock.UpdateAsync();
+        }),
+        ["through a ValueTask"] = Holding(Twice(async stock => await UpdateAsValueTaskAsync(stock))),
+        ["through a pooled ValueTask"] = Holding(Twice(async stock => await UpdateAsPooledValueTaskAsync(stock))),
+        ["in an async iterator"] = Holding(async stock =>
+        {
+            await foreach (var _ in UpdateEachAsync(stock))
+                await Task.Yield();
+        }),
+        ["in an awaited Task.Run"] = Holding(Twice(stock => Task.Run(stock.UpdateLaterAsync))),
+        ["blocking in an awaited Task.Run"] = Holding(Twice(stock => Task.Run(stock.Update))),
+        ["blocking in a task that an awaited task waits for"] = Holding(Twice(stock => Task.Run(() => Task.Run(stock.Update).Wait()))),
+        ["blocking after an await"] = Holding(Twice(async stock =>
+        {
+            await Task.Delay(10);
+            stock.Update();
+        })),
+        ["sync over async"] = Holding(Twice(stock => Done(() => stock.UpdateLaterAsync().GetAwaiter().GetResult()))),
+        ["sync over async in an awaited Task.Run"] = Holding(Twice(stock => Task.Run(() => stock.UpdateAsync().Wait()))),
+        ["under RunAsync"] = stock => stock.Locks.RunAsync(stock.Name, _ => Twice(each => each.UpdateAsync())(stock)),
+        ["on a task scheduler"] = stock => Task.Factory.StartNew(() => Holding(Twice(each => each.UpdateLaterAsync()))(stock),
+            default, default, new ConcurrentExclusiveSchedulerPair().ExclusiveScheduler).Unwrap(),
+        ["WhenAll"] = Holding(stock => Task.WhenAll(stock.UpdateAsync(), stock.UpdateLaterAsync())),
+        ["WhenAll of blocking tasks"] = Holding(stock => Task.WhenAll(Task.Run(stock.Update), Task.Run(stock.Update))),
+        ["WhenAll in WhenAll"] = Holding(stock => Task.WhenAll(Task.WhenAll(stock.UpdateAsync(), Task.Delay(20)), stock.UpdateAsync())),
+        ["WhenAll with the holder's own work"] = Holding(stock => Task.WhenAll(stock.UpdateAsync(), stock.WorkAsync(100))),
+        ["started now, awaited later"] = Holding(async stock =>
+        {
+            var started = stock.UpdateAsync();
+            await stock.WorkAsync(100);
+            await started;
+        }),
+        ["blocking holder, blocking call"] = Blocking(stock => Array.ForEach([stock, stock], each => each.Update())),
+        ["blocking holder, sync over async"] = Blocking(stock =>
+        {
+            stock.UpdateAsync().GetAwaiter().GetResult();
+            stock.UpdateLaterAsync().GetAwaiter().GetResult();
+        }),
+        ["blocking holder, Task.Wait"] = Blocking(stock =>
+        {
+            Task.Run(stock.Update).Wait();
+            Task.Run(stock.UpdateAsync).Wait();
+        }),
+        ["blocking holder in an async method"] = async stock =>
+        {
+            using var handle = stock.Locks.Acquire(stock.Name);
+            await stock.UpdateAsync();
+            await stock.UpdateLaterAsync();
+        },
+        ["background task that outlasts the holder"] = async stock =>
+        {
+            var started = Task.CompletedTask;
+            await Holding(_ => (started = stock.UpdateAsync()).IsCompleted ? started : stock.WorkAsync(100))(stock);
+            await started;
+        },
+        ["lent to WaitAsync"] = Lending(Twice(stock => stock.UpdateAsync().WaitAsync(Stock.Long))),
+        ["lent to WhenAny"] = Lending(Twice(stock => Task.WhenAny(stock.UpdateAsync(), Task.Delay(Stock.Long)).Unwrap())),
+        ["lent to Parallel.ForEachAsync"] = Lending(stock => Parallel.ForEachAsync([stock, stock], (each, _) => new(each.UpdateAsync()))),
+        ["lent to Parallel.Invoke"] = Lending(stock => Done(() => Parallel.Invoke(stock.Update, stock.Update))),
+        ["lent to a thread"] = Lending(Twice(stock => Done(() => StartThread(stock.Update).Join()))),
+    };
+
+    /// <summary>The holder works until the attempt has ended, and pawl sees no wait. The attempt must time out.</summary>
+    private static readonly Dictionary<string, Func<Stock, Task>> Beside = new()
+    {
+        ["async call without await"] = Starting(stock => stock.AttemptAsync()),
+        ["Task.Run without await"] = Starting(stock => Task.Run(stock.AttemptAsync)),
+        ["blocking in Task.Run without await"] = Starting(stock => Task.Run(stock.Attempt)),
+        ["thread"] = Starting(stock => StartThread(stock.Attempt)),
+        ["work item"] = Starting(stock => ThreadPool.QueueUserWorkItem(_ => stock.Attempt())),
+        ["timer"] = Holding(async stock =>
+        {
+            using var timer = new Timer(_ => stock.Attempt(), null, 1, Timeout.Infinite);
+            await stock.Attempted;
+        }),
+        ["WhenAll without await"] = Starting(stock => Task.WhenAll(stock.AttemptAsync(), Task.Delay(1))),
+        ["WhenAll with a running sibling"] = Holding(stock => Task.WhenAll(stock.AttemptAsync(), stock.Attempted)),
+        ["WhenAll with a running sibling of an outer WhenAll"] = Holding(stock =>
+            Task.WhenAll(Task.WhenAll(stock.AttemptAsync(), Task.Delay(1)), stock.Attempted)),
+        ["behind WaitAsync"] = Holding(stock => stock.AttemptAsync().WaitAsync(Stock.Long)),
+        ["behind WhenAny"] = Holding(stock => Task.WhenAny(stock.AttemptAsync(), Task.Delay(Stock.Long))),
+        ["started by a nested holder"] = Holding(Starting(stock => stock.AttemptAsync())),
+        ["awaited by the holder's caller"] = async stock =>
+        {
+            var started = new TaskCompletionSource<Task>();
+            await Task.WhenAll(started.Task.Unwrap(), Starting(_ => Done(() => started.SetResult(stock.AttemptAsync())))(stock));
+        },
+        ["after the end of a loan"] = async stock =>
+        {
+            await using var handle = await stock.Locks.AcquireAsync(stock.Name);
+            handle.Lend().Dispose();
+            await stock.AttemptAsync().WaitAsync(Stock.Long);
+        },
+        ["blocking holder, async call"] = Blocking(stock => WorkBeside(stock, stock.AttemptAsync())),
+        ["blocking holder, Task.Run"] = Blocking(stock => WorkBeside(stock, Task.Run(stock.Attempt))),
+        ["blocking holder, sync over async in Task.Run"] = Blocking(stock => WorkBeside(stock, Task.Run(stock.AttemptOverAsync))),
+    };
+
+    /// <summary>Like <see cref="Beside"/>, but pawl must read the holder's state machine to refuse the attempt.</summary>
+    private static readonly Dictionary<string, Func<Stock, Task>> BlockedBeside = new()
+    {
+        ["blocking in an async call without await"] = Starting(stock => OnceSuspendedAsync(stock, stock.Attempt)),
+        ["sync over async in an async call without await"] = Starting(stock => OnceSuspendedAsync(stock, stock.AttemptOverAsync)),
+    };
+
+    public static IEnumerable<string> Names => [.. Nested.Keys, .. Beside.Keys, .. BlockedBeside.Keys];
+
+    /// <summary>Runs a form. Returns what went wrong, or null.</summary>
+    public static async Task<string?> CheckAsync(ILockProvider locks, string name)
+    {
+        var stock = new Stock(locks);
+        try
+        {
+            await Task.Run(() => (Nested.GetValueOrDefault(name) ?? Beside.GetValueOrDefault(name) ?? BlockedBeside[name])(stock));
+        }
+        catch (Exception error)
+        {
+            return error.GetBaseException().Message;
+        }
+        if (Nested.ContainsKey(name))
+            return stock is { Updates: 2, HasOverlapped: false } ? null : $"{stock.Updates} updates, overlap: {stock.HasOverlapped}";
+        return stock.Refusal is null ? "re-entered" : stock.Refusal.Message.Contains("handle.Lend()") ? null : stock.Refusal.Message;
+    }
+
+    private static Func<Stock, Task> Holding(Func<Stock, Task> body) => async stock =>
+    {
+        await using var handle = await stock.Locks.AcquireAsync(stock.Name, Stock.Long);
+        await body(stock);
+    };
+
+    private static Func<Stock, Task> Blocking(Action<Stock> body) => stock =>
+    {
+        using var handle = stock.Locks.Acquire(stock.Name);
+        return Done(() => body(stock));
+    };
+
+    private static Func<Stock, Task> Lending(Func<Stock, Task> body) => async stock =>
+    {
+        await using var handle = await stock.Locks.AcquireAsync(stock.Name);
+        using (handle.Lend())
+            await body(stock);
+    };
+
+    private static Func<Stock, Task> Starting(Func<Stock, object> start) => Holding(stock =>
+    {
+        start(stock);
+        return stock.AwaitAttemptAsync();
+    });
+
+    private static Func<Stock, Task> Twice(Func<Stock, Task> step) => async stock =>
+    {
+        await step(stock);
+        await step(stock);
+    };
+
+    private static void WorkBeside(Stock stock, Task started) => SpinWait.SpinUntil(() => stock.Attempted.IsCompleted && started.IsCompleted);
+
+    private static Task Done(Action action)
+    {
+        action();
+        return Task.CompletedTask;
+    }
+
+    private static Thread StartThread(Action action)
+    {
+        var thread = new Thread(() => action());
+        thread.Start();
+        return thread;
+    }
+
+    private static async Task OnceSuspendedAsync(Stock stock, Action action)
+    {
+        await stock.Suspended;
+        action();
+    }
+
+    private static async Task DescendAsync(Stock stock, int depth)
+    {
+        await Task.Yield();
+        await (depth == 0 ? stock.UpdateAsync() : DescendAsync(stock, depth - 1));
+    }
+
+    private static async ValueTask UpdateAsValueTaskAsync(Stock stock) => await stock.UpdateLaterAsync();
+
+    [AsyncMethodBuilder(typeof(PoolingAsyncValueTaskMethodBuilder))]
+    private static async ValueTask UpdateAsPooledValueTaskAsync(Stock stock) => await stock.UpdateLaterAsync();
+
+    private static async IAsyncEnumerable<int> UpdateEachAsync(Stock stock)
+    {
+        for (var i = 0; i < 2; i++)
+        {
+            await stock.UpdateAsync();
+            yield return i;
+        }
+    }
+}
