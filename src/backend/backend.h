@@ -141,12 +141,20 @@ static inline const char *pawli_holder_info(const struct pawli_store_env *env,
 }
 
 /* The callbacks through which a backend reports the progress of an acquire and its release. With
- * the Redis backend, owner_token may be NULL, and release_failed and released may both be NULL. */
+ * the Redis backend, owner_token, postpone and remaining_ns may be NULL, and release_failed and
+ * released may both be NULL. */
 struct pawli_hold_events {
     /* The acquire has found the lock busy, and waits. May be called more than once. */
     void (*waiting)(struct pawli_hold *hold);
     /* Returns the token with which the same owner already holds the lock in this client, or 0. */
     uint64_t (*owner_token)(struct pawli_hold *hold);
+    /* The store grants nothing for the next wait_ms, and even a try-lock waits for that. Raises the
+     * hold's attempt_until_ns if it leaves no time for a request afterwards, unless
+     * search_until_ns has passed. */
+    void (*postpone)(struct pawli_hold *hold, int64_t wait_ms);
+    /* Returns for how long the store must still keep a hold that it has granted with this token, as
+     * last confirmed. Not positive if the lease has ended. */
+    int64_t (*remaining_ns)(struct pawli_hold *hold, uint64_t token);
     /* Result of acquire. grant is set if result is 0. */
     void (*acquired)(struct pawli_hold *hold, int result, const struct pawli_grant *grant,
                      const char *detail);

@@ -735,6 +735,26 @@ static uint64_t owner_token(struct pawli_hold *hold)
     return lease != NULL ? lease->token : 0;
 }
 
+static void on_postpone(struct pawli_hold *hold, int64_t wait_ms)
+{
+    struct pawli_part *part = pawli_part_of(hold);
+    int64_t until_ns = pawli_after_ns(wait_ms + part->client->opts.command_timeout_ms);
+
+    if (!is_pending(part) || pawli_boot_ns() >= hold->search_until_ns ||
+        until_ns <= hold->attempt_until_ns)
+        return;
+    set_attempt_end(hold, until_ns);
+    part->handle->acquire_op.deadline_ns = pawli_part_result_deadline_ns(part);
+}
+
+static int64_t hold_remaining_ns(struct pawli_hold *hold, uint64_t token)
+{
+    const struct pawli_lease *lease = pawli_lease_find(pawli_part_of(hold));
+    int64_t left_ns = lease != NULL && lease->token == token ? pawli_lease_remaining_ns(lease) : 0;
+
+    return left_ns > 0 ? left_ns + pawli_margin_ns(lease->fsm.lease_ms) : 0;
+}
+
 static void on_lost(struct pawli_hold *hold, int reason)
 {
     struct pawli_part *part = pawli_part_of(hold);
@@ -746,6 +766,8 @@ static void on_lost(struct pawli_hold *hold, int reason)
 static const struct pawli_hold_events hold_events = {
     .waiting = on_waiting,
     .owner_token = owner_token,
+    .postpone = on_postpone,
+    .remaining_ns = hold_remaining_ns,
     .acquired = on_acquired,
     .lost = on_lost,
     .release_failed = on_release_failed,

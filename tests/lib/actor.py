@@ -93,6 +93,12 @@ class Actor:
         self.acq(name, **options)
         return self.got(name).result
 
+    def attempt(self, key="k", **options):
+        """Try a lock once under a new name, and return the event of the result."""
+        self.sent += 1
+        self.acq(f"try-{self.sent}", key, wait=0, **options)
+        return self.got(f"try-{self.sent}")
+
     def acquire_despite_refusals(self, name, **options):
         """Like acquire(), for a store that may refuse every attempt.
 

@@ -10,6 +10,7 @@
 
 #define COUNTER_PREFIX "pawl:f:"
 #define MARKER "pawl:r:{0}"
+#define DEFAULT_MARKER MARKER ":default"
 /* Starts a script whose first argument is a lock name. */
 #define FIND_QUEUE "local queue = redis.call('KEYS', 'pawl:q:*:' .. ARGV[1])[1] "
 
@@ -106,6 +107,19 @@ void delete_token_counters(struct server *s)
     server_do(s, "EVAL %s 0 %s",
               "for _, key in ipairs(redis.call('KEYS', ARGV[1])) do redis.call('DEL', key) end",
               COUNTER_PREFIX "*");
+}
+
+bool is_default_marker(const char *key)
+{
+    return strstr(key, DEFAULT_MARKER) != NULL;
+}
+
+void skip_first_wait(struct server *s)
+{
+    freeReplyObject(server_command(
+        s, "EVAL %s 1 " DEFAULT_MARKER,
+        "local info = redis.call('INFO') redis.call('HSET', KEYS[1], 'replid', "
+        "info:match('master_replid:(%w+)'), 'process', info:match('run_id:(%w+)') .. ' 0')"));
 }
 
 bool has_recovery_marker(struct server *s)

@@ -34,6 +34,11 @@ void add_waiters(struct server *s, const char *name, int n);
 
 bool is_token_counter(const char *key);
 void delete_token_counters(struct server *s);
+/* Whether this is the recovery marker of clients without recovery_period. */
+bool is_default_marker(const char *key);
+/* Writes that marker, so that the first lock without a key prefix has no short wait. Does nothing
+ * if the server refuses. */
+void skip_first_wait(struct server *s);
 bool has_recovery_marker(struct server *s);
 /* Makes the marker look as after a failover, so that the next script starts a recovery. */
 void outdate_recovery_marker(struct server *s);

@@ -18,6 +18,7 @@
 #include <cmocka.h>
 
 #include "lib/files.h"
+#include "lib/redis_format.h"
 #include "lib/timing.h"
 #include "lib/server_choice.h"
 
@@ -219,6 +220,8 @@ struct server *server_start(const struct server_options *opts)
     make_folder(s->dir, sizeof s->dir);
     snprintf(s->socket, sizeof s->socket, "%s/s", s->dir);
     snprintf(s->url, sizeof s->url, "redis+unix://%s", s->socket);
+    snprintf(s->unprotected_url, sizeof s->unprotected_url, "redis+unix://%s?recovery_period=0",
+             s->socket);
     if (s->opts.tcp || tls) {
         s->port = free_port();
         snprintf(s->tcp_url, sizeof s->tcp_url, "%s://localhost:%d", tls ? "rediss" : "redis",
@@ -231,6 +234,8 @@ struct server *server_start(const struct server_options *opts)
     all_servers = s;
     write_config(s);
     server_relaunch(s);
+    if (!s->opts.loading)
+        skip_first_wait(s);
     return s;
 }
 

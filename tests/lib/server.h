@@ -29,8 +29,9 @@ struct server {
     int port;  /* 0: none */
     char dir[64];
     char socket[96];
-    char url[128];     /* redis+unix://... */
-    char tcp_url[128]; /* redis:// or rediss://localhost:port */
+    char url[128];             /* redis+unix://... */
+    char unprotected_url[160]; /* the same with recovery_period=0 */
+    char tcp_url[128];         /* redis:// or rediss://localhost:port */
     redisContext *admin;
 };
 

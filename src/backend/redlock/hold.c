@@ -108,12 +108,20 @@ static struct hold *hold_of(struct pawli_hold *base)
     return PAWLI_CONTAINER(base, struct hold, base);
 }
 
+/* Returns whether even a try-lock retries after the hold's last error: it is still looking for
+ * usable nodes, or a node's short wait was running. */
+static bool is_searching(const struct hold *hold)
+{
+    for (size_t i = 0; hold->error == PAWL_ENOTREADY && i < hold->quorum->n_voters; i++)
+        if (hold->quorum->voters[i].store->short_wait_end_ns + PAWLI_STRAGGLER_NS > hold->error_ns)
+            return true;
+    return pawli_wait_found_no_server(hold->error) && hold->error_ns < hold->base.search_until_ns;
+}
+
 static int64_t timeout_ns(const struct hold *hold)
 {
-    return pawli_wait_deadline_ns(
-        hold->base.deadline_ns, hold->base.attempt_until_ns, hold->confirmed_busy, hold->error,
-        pawli_wait_found_no_server(hold->error) && hold->error_ns < hold->base.search_until_ns,
-        false);
+    return pawli_wait_deadline_ns(hold->base.deadline_ns, hold->base.attempt_until_ns,
+                                  hold->confirmed_busy, hold->error, is_searching(hold), false);
 }
 
 /* Returns whether the acquire must not queue: it is a try-lock, or its wait timeout has passed and
@@ -314,12 +322,9 @@ static void set_error(struct hold *hold, int error, const char *detail)
 
 static void on_error(struct hold *hold, int error, const char *detail)
 {
-    bool searches =
-        pawli_wait_found_no_server(error) && pawli_boot_ns() < hold->base.search_until_ns;
-
     set_error(hold, error, detail);
     abandon_attempt(hold);
-    if (pawli_wait_retries(error, hold->base.try_once && !searches, false))
+    if (pawli_wait_retries(error, hold->base.try_once && !is_searching(hold), false))
         wake_after(hold, pawli_backoff_next_ns(&hold->error_backoff));
     else
         complete_acquire(hold, error, NULL);

@@ -79,7 +79,7 @@ static void counters_are_bounded(void **state)
         snprintf(key, sizeof key, "{same}job%d", i);
         (void)next_token(client, key);
     }
-    assert_int_equal(server_int(s, "DBSIZE"), 1);
+    assert_int_equal(server_int(s, "DBSIZE"), 2); /* the counter and the recovery marker */
     assert_int_equal(keys_without_ttl(s), 0);
     pawl_client_close(client);
 }

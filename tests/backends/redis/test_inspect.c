@@ -141,6 +141,7 @@ static void diagnose_returns_the_message_and_its_arguments(void **state)
     struct pawl_report *report;
     size_t i = 0;
 
+    server_do(s, "CONFIG SET maxmemory 1gb");
     server_do(s, "CONFIG SET maxmemory-policy allkeys-lru");
     EXPECT_RESULT(pawl_diagnose(client, PAWL_DIAGNOSE_READ_ONLY, &report), 0);
     pawl_client_close(client);

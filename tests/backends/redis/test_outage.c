@@ -279,7 +279,7 @@ static void lock_survives_a_restart_with_its_data(void **state)
 static void empty_restart_loses_lock_and_tokens_increase(void **state)
 {
     struct server *s = *state;
-    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_client *client = open_client(s->unprotected_url, NULL);
     struct pawl_client *b;
     struct events events = EVENTS_INIT;
     struct pawl_lock_options opts = lock_options(1500, 0);
@@ -290,7 +290,7 @@ static void empty_restart_loses_lock_and_tokens_increase(void **state)
     opts.on_event_arg = &events;
     lock = acquire_with(client, "job", &opts);
     server_restart(s);
-    b = open_client(s->url, NULL);
+    b = open_client(s->unprotected_url, NULL);
     next = acquire_ok(b, "job", 5000, 0);
     assert_true(pawl_lock_token(next) > pawl_lock_token(lock));
     EVENTUALLY(3000, events_count(&events, PAWL_EVENT_LOST) == 1);

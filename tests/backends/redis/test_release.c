@@ -84,7 +84,8 @@ static void resent_release_succeeds(void **state)
     relay_free(relay);
 }
 
-/* No attempt ran before the data was lost, so the missing key means a loss. */
+/* No attempt ran before the data was lost, so the missing key means a loss. With the default
+ * settings it would not, because the short wait shows that nobody else got the lock. */
 static void release_after_data_loss_reports_lost(void **state)
 {
     struct server *s = *state;
@@ -94,7 +95,7 @@ static void release_after_data_loss_reports_lost(void **state)
     struct done done = { 0 };
 
     opts.release_timeout_ms = 20000;
-    client = open_client(s->url, &opts);
+    client = open_client(s->unprotected_url, &opts);
     lock = acquire_ok(client, "job", 30000, 0);
     server_do(s, "FLUSHALL");
     server_do(s, "SAVE");

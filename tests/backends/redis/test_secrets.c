@@ -143,7 +143,8 @@ static void repeated_failures_of_a_renewal_are_one_line(void **state)
     opts.log_arg = &logs;
     client = open_client(relay_url(relay), &opts);
     lock = acquire_ok(client, "job", 4500, 0);
-    relay_inject_reply(relay, "EVAL", "-LOADING Redis is loading the dataset in memory\r\n", 3);
+    /* Only a renewal names the lease. */
+    relay_inject_reply(relay, " 4500 ", "-LOADING Redis is loading the dataset in memory\r\n", 3);
     EVENTUALLY(5000, stats_of(client).renewals > 0);
     assert_int_equal(stats_of(client).failed_renewals, 3);
     assert_true(log_buffer_has(&logs, "ms left"));
@@ -189,7 +190,7 @@ static void slow_log_hides_no_loss(void **state)
     log_buffer_init(&logs);
     opts.log = log_buffer_write;
     opts.log_arg = &logs;
-    client = open_client(s->url, &opts);
+    client = open_client(s->unprotected_url, &opts);
     for (size_t i = 0; i < N_OF(locks); i++) {
         snprintf(key, sizeof key, "job-%zu", i);
         locks[i] = acquire_ok(client, key, 3000, 0);

@@ -1,5 +1,6 @@
 """A single Redis or Valkey server, and the server process that all Redis stores are built from."""
 
+import contextlib
 import os
 import re
 import shutil
@@ -8,7 +9,8 @@ import tempfile
 
 import setup_step
 from cases import await_true
-from resp import Client
+from redis_format import skip_first_wait
+from resp import Client, ReplyError
 from stores.base import (
     Member,
     Store,
@@ -90,6 +92,7 @@ class RedisServer(Member):
     cluster: enable cluster mode and assign all slots to this server.
     users: ACL rules, as in redis.conf.
     env: additional environment variables.
+    fresh: let the first lock have its short wait, as on any new server.
     folder: holds the data and the log; temporary by default. stop() removes it.
     """
 
@@ -104,6 +107,7 @@ class RedisServer(Member):
         env=None,
         folder=None,
         unix="s",
+        fresh=False,
     ):
         program = server_program()
         self.folder = str(folder or tempfile.mkdtemp(prefix="pawl-test-"))
@@ -111,6 +115,7 @@ class RedisServer(Member):
         self.port = free_cluster_port() if cluster else free_port() if tcp else None
         self.tls_port = free_port() if tls else None
         self.cluster = cluster
+        self.skips_wait = not (fresh or cluster or folder)
         command = [
             program,
             "--port",
@@ -179,6 +184,10 @@ class RedisServer(Member):
     @setup_step.running("starting Redis")
     def start(self):
         super().start()
+        if self.skips_wait:  # only at the first start: a restart must have its usual effect
+            with contextlib.suppress(ReplyError):
+                skip_first_wait(self)
+        self.skips_wait = False
         if self.cluster:
             if b"cluster_slots_assigned:16384" not in self("CLUSTER", "INFO"):
                 self("CLUSTER", "ADDSLOTS", *range(16384))
@@ -211,6 +220,10 @@ class Redis(Store):
         server.ready = server.has_loaded
         self.members = [server]
         self.url = server.url
+
+    def initialize(self):
+        if self.temporary:
+            skip_first_wait(self.members[0])
 
 
 STORE = Redis

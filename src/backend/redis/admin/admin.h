@@ -34,7 +34,8 @@ struct pawli_session {
     uint16_t first_slot; /* The lowest hash slot that the primary serves. */
     int64_t replica_acks;
     int64_t recovery_period_ms;
-    bool follows_store; /* The URL is redis:// and has no recovery_period. */
+    bool follows_store;  /* The URL is redis:// and has no recovery_period. */
+    bool has_short_wait; /* It follows the store, and uses the marker of the default settings. */
     /* The recovery period of other clients, as found on the server when this client connected, or
      * 0. */
     int64_t marker_period_ms;

@@ -136,17 +136,21 @@ static bool can_use_recovery(const struct server *s)
            (info_equals(s, "role:", "") || !info_equals(s, "master_replid:", ""));
 }
 
-/* Returns the advice for a server that can lose locks. AOF is suggested only if the server cannot
- * fail over, because it protects against a restart but not against a failover. */
+/* Returns whether this client keeps a recovery marker, and so notices data losses and evictions. */
+static bool has_marker(const struct server *s)
+{
+    return s->session.has_short_wait || (s->session.recovery_period_ms > 0 && can_use_recovery(s));
+}
+
+/* Returns the advice for a client without a recovery marker, whose server can lose locks. */
 static const char *data_loss_fix(const struct server *s)
 {
     if (!can_use_recovery(s))
         return N_(
             "check fencing tokens where you write, or keep the locks on a Redis instance without shards");
-    if (can_fail_over(s))
-        return N_("add recovery_period=30s to the address of every client");
-    return N_(
-        "add recovery_period=30s to the address of every client. If the server can never fail over, appendonly yes with appendfsync always is enough");
+    return s->session.follows_store
+               ? N_("allow the keys of the recovery marker: pawl acl prints the required ACL rule")
+               : N_("remove recovery_period=0 from the address");
 }
 
 enum feature { LOCKING, QUEUEING, NOTIFICATION, INSPECTION };
@@ -254,7 +258,7 @@ static void check_replication(struct server *s)
     }
     REPORT(s, strcmp(role, "master") == 0 ? OK : FAIL, "role", N_("connect to the primary"),
            N_("the server's role is %s"), role);
-    if (s->is_promoted && s->session.recovery_period_ms == 0)
+    if (s->is_promoted && !has_marker(s))
         REPORT(s, INFO, "failover", NULL,
                N_("the server was promoted from a replica: the failover may have lost locks"));
     for (int i = 0;; i++) {
@@ -317,9 +321,16 @@ static void check_memory(struct server *s)
         pawli_report_unverified(s->report, "eviction", "maxmemory-policy");
     else if (strcmp(policy, "noeviction") == 0)
         REPORT(s, OK, "eviction", NULL, "maxmemory-policy noeviction");
+    else if (has_marker(s))
+        REPORT(
+            s, limit > 0 ? WARN : INFO, "eviction", fix,
+            N_("maxmemory-policy %s: a held lock may be evicted when memory is full; its holder loses it, and nobody else gets it until its lease ends"),
+            policy);
     else
-        REPORT(s, limit > 0 ? FAIL : WARN, "eviction", fix,
-               N_("maxmemory-policy %s: a held lock may be evicted when memory is full"), policy);
+        REPORT(
+            s, limit > 0 ? FAIL : WARN, "eviction", fix,
+            N_("maxmemory-policy %s: a held lock may be evicted when memory is full, and granted twice"),
+            policy);
     if (evicted > 0)
         REPORT(s, WARN, "evicted", fix,
                N_("%s keys were evicted since startup, possibly including locks"),
@@ -356,8 +367,11 @@ static void check_persistence(struct server *s)
         REPORT(s, WARN, "loading", NULL, N_("the server is loading its data"));
     } else if (info_equals(s, "aof_enabled:", "1")) {
         REPORT(s, OK, "aof", NULL, N_("AOF is enabled"));
-        if (s->session.recovery_period_ms == 0)
+        if (!has_marker(s))
             check_fsync(s);
+    } else if (s->session.has_short_wait) {
+        REPORT(s, OK, "aof", NULL,
+               N_("AOF is not needed: running holders restore their locks after a restart"));
     } else if (s->session.recovery_period_ms > 0 && can_use_recovery(s)) {
         REPORT(s, OK, "aof", NULL, N_("AOF is not needed: recovery_period covers a restart"));
     } else if (info_equals(s, "aof_enabled:", "0")) {
@@ -395,8 +409,7 @@ static void check_history(struct server *s)
         info_number(s, "cmdstat_flushall:calls=") + info_number(s, "cmdstat_flushdb:calls=");
     const char *uptime = info_text(s, "uptime_in_seconds:");
 
-    if (s->session.recovery_period_ms == 0 && *uptime != '\0' &&
-        parse_number(uptime) < RECENT_RESTART_S)
+    if (!has_marker(s) && *uptime != '\0' && parse_number(uptime) < RECENT_RESTART_S)
         REPORT(s, INFO, "uptime", NULL,
                N_("the server restarted %s s ago, which may have lost locks"), uptime);
     if (flushes > 0)
@@ -565,10 +578,39 @@ static void report_no_recovery(struct server *s)
                N_("%s cannot work here: no lock is granted"), "recovery_period");
 }
 
+/* Reports what the default settings protect, and a recovery period that is running. */
+static void check_short_wait(struct server *s)
+{
+    long long now_ms = parse_number(pawli_reply_at(SEND(s, "TIME"), 0)->str) * 1000;
+    const redisReply *marker =
+        SEND(s, "HMGET", s->session.store->recovery.default_marker, "start", "wait");
+    long long wait_ms = parse_number(pawli_reply_at(marker, 1)->str);
+
+    if (info_equals(s, "master_replid:", ""))
+        REPORT(
+            s, can_fail_over(s) || s->info_len == 0 ? WARN : INFO, "recovery",
+            s->info_len == 0 ? N_("pawl acl prints the required ACL rule") : NULL,
+            N_("locks stay exclusive after a restart or a flush, but without a replication ID from INFO, pawl can miss a failover"));
+    else
+        REPORT(
+            s, OK, "recovery", NULL,
+            N_("locks stay exclusive after a restart, a flush or a failover, if their holders reach the server within 1.5 s"));
+    if (wait_ms > 0)
+        wait_ms += strtoll(pawli_reply_at(marker, 0)->str, NULL, 10) / 1000 - now_ms;
+    if (wait_ms >= 1000)
+        REPORT(s, WARN, "recovering", NULL,
+               N_("the server has lost held locks: it grants no locks for about %s s"),
+               PAWLI_DECIMAL(wait_ms / 1000));
+}
+
 static void check_recovery(struct server *s)
 {
     long long stall_ms = s->session.recovery_period_ms + s->session.tenure.margin_ms;
 
+    if (s->session.has_short_wait) {
+        check_short_wait(s);
+        return;
+    }
     if (!can_use_recovery(s)) {
         report_no_recovery(s);
         return;
@@ -576,12 +618,10 @@ static void check_recovery(struct server *s)
     if (s->session.recovery_period_ms == 0) {
         if (can_fail_over(s))
             REPORT(s, is_production(s) ? FAIL : WARN, "recovery", data_loss_fix(s),
-                   N_("recovery_period is off: a failover can grant a lock twice"));
+                   N_("recovery is off: a failover can grant a lock twice"));
         else
-            REPORT(
-                s, INFO, "recovery",
-                N_("a managed service may hide its replicas: if it can fail over, add recovery_period=30s to the address of every client"),
-                N_("recovery_period is off: locks are exclusive only while the server keeps its data"));
+            REPORT(s, INFO, "recovery", data_loss_fix(s),
+                   N_("recovery is off: locks are exclusive only while the server keeps its data"));
         if (strcmp(config_get(s, "replica-read-only"), "no") == 0)
             REPORT(
                 s, WARN, "writable-replica", "CONFIG SET replica-read-only yes",
@@ -622,7 +662,7 @@ static void check_same_period(struct server *s)
     if (session->follows_store)
         REPORT(
             s, WARN, "same-period", fix,
-            N_("other clients have a recovery_period of %s ms, but this address has none: it is not protected after a restart"),
+            N_("other clients have a recovery_period of %s ms, but this address has none: after an empty restart, it may wait only 1.5 s"),
             PAWLI_DECIMAL(session->marker_period_ms));
     else if (session->marker_period_ms != session->recovery_period_ms)
         REPORT(s, WARN, "same-period", fix,

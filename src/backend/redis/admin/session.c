@@ -98,6 +98,8 @@ static void end_job(struct pawli_session *session, int code, const char *detail)
         session->replica_acks = node->config->replica_acks;
         session->recovery_period_ms = session->store->recovery.period_ms;
         session->follows_store = session->store->recovery.follows_store;
+        session->has_short_wait =
+            session->store->recovery.is_default && pawli_node_allows_default_marker(node);
         session->marker_period_ms = node->server.recovery_period_ms;
         session->tenure = node->tenure;
         session->is_sharded = node->server.is_sharded;

@@ -63,6 +63,10 @@ struct pawli_wait_event {
     /* REPLY with an error: no server was usable, but the client is still looking for one. Even a
      * try-lock retries in this case. */
     bool searches;
+    /* REPLY: the server's short wait ends after this time, or 0. The acquire sleeps until then, and
+     * its time for one attempt lasts until attempt_until_ns. */
+    int64_t short_wait_ms;
+    int64_t attempt_until_ns;
     /* HANDOFF: if false, a heartbeat must confirm the grant before the lock may be used. */
     bool has_full_lease;
 };

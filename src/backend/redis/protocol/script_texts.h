@@ -25,6 +25,7 @@ extern const struct pawli_script_text pawli_script_vote;
 extern const struct pawli_script_text pawli_script_init;
 extern const struct pawli_script_text pawli_script_switchover;
 extern const struct pawli_script_text pawli_script_refresh;
+extern const struct pawli_script_text pawli_script_call_in;
 
 /* All scripts, NULL-terminated. */
 extern const struct pawli_script_text *const pawli_script_texts[];

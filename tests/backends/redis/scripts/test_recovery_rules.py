@@ -117,7 +117,8 @@ def test_only_the_same_process_in_the_same_role_has_the_same_data(evaluate, even
         assert (
             bool(
                 evaluate(
-                    "has_same_data({process = parse_history(before).process, flushes = 0, imports = 0},"
+                    "has_same_data({process = parse_history(before).process, flushes = 0, imports = 0,"
+                    " slot_flushes = 0},"
                     " parse_history(after))",
                     before=before,
                     after=after,
@@ -172,8 +173,17 @@ def test_copy_of_a_marker_after_a_flush(evaluate, event, servers, marker, expect
     flushed = dict(captured("FLUSHALL"))
     for server, texts in captured("cluster: " + event, servers):
         stats = texts["commandstats"] + flushed[server]["commandstats"]
+        marker = {**marker, "slot_flushes": 0}
         result = evaluate("may_have_missed_flush(marker, stats)", marker=marker, stats=stats)
         assert bool(result) == expected, server
+
+
+def test_each_new_flushslot_counts_as_a_flush(evaluate):
+    stats = "cmdstat_cluster|flushslot:calls=2,usec=9"
+    for n_known, expected in ((1, True), (2, False)):
+        marker = {"flushes": 0, "imports": 0, "slot_flushes": n_known}
+        result = evaluate("may_have_missed_flush(marker, stats)", marker=marker, stats=stats)
+        assert bool(result) == expected
 
 
 def has_contact(evaluate, *checks, last_contact_s):
@@ -397,8 +407,14 @@ def test_recovery_after_an_election_counts_from_the_old_primarys_last_pong(evalu
 
 
 def test_primary_without_contact_accepts_no_reclaim(evaluate):
-    reclaims_from_us = "(select(4, describe_recovery(marker, client, err or nil, 5e6)))"
-    state = {"marker": {"start": S, "wait": 32000, "cause": 1}, "client": {"margin_ms": 2000}}
+    reclaims_from_us = (
+        "describe_recovery(status, marker, client, err or nil, 5e6) and status.reclaims_from_us"
+    )
+    state = {
+        "marker": {"start": S, "wait": 32000, "cause": 1},
+        "client": {"margin_ms": 2000},
+        "status": {},
+    }
     assert evaluate(reclaims_from_us, err=False, **state) == 3 * S
     assert evaluate(reclaims_from_us, err="CLUSTERDOWN", **state) == NOT_STARTED
 

@@ -194,7 +194,7 @@ class Dead(harness.Case):
         harness.await_true(lambda: self.db.command("PUBSUB", "CHANNELS") == [], "no subscriber")
 
     def test_every_write_leaves_the_queue_with_an_expiry(self):
-        """Under load, only token counters may lack a TTL."""
+        """Under load, only token counters and the recovery marker may lack a TTL."""
         actors = [self.actor() for _ in range(3)]
         for i, actor in enumerate(actors):
             actor.send("loop", f"l{i}", "k", 1000, 1, time.monotonic_ns() + 10**9)
@@ -206,13 +206,15 @@ class Dead(harness.Case):
                 """
                 local bad = {}
                 for _, key in ipairs(redis.call('KEYS', '*')) do
-                  if string.sub(key, 1, #ARGV[1]) ~= ARGV[1] and redis.call('PTTL', key) == -1 then
+                  if string.sub(key, 1, #ARGV[1]) ~= ARGV[1] and key ~= ARGV[2] and
+                     redis.call('PTTL', key) == -1 then
                     bad[#bad + 1] = key
                   end
                 end
                 return bad""",
                 0,
                 redis_format.COUNTER_PREFIX,
+                redis_format.DEFAULT_MARKER,
             )
             self.assertEqual(bad, [])
             n += 1

@@ -41,6 +41,8 @@ class Failover(harness.Case):
         await_true(
             lambda: (
                 len(redis_format.subscribers(self.second)) == n
+                and redis_format.has_recent_check(self.second)  # the short wait is over
+                and redis_format.n_waiters(self.second) == n
                 and redis_format.n_heartbeats(self.second, self.queue_key(), seconds) == n
             ),
             f"{n} waiters at the new master",
@@ -65,7 +67,7 @@ class Failover(harness.Case):
         """FAILOVER loses no writes, so mutual exclusion must hold."""
         relay = self.relay()
         actors = [self.actor(url=relay.url) for _ in range(4)]
-        until = time.monotonic_ns() + 5 * 10**9
+        until = time.monotonic_ns() + 12 * 10**9  # each failover stops grants for 1.5 s
         for i, actor in enumerate(actors):
             actor.send("loop", f"l{i}", "k", 3000, 10, until)
         old, new = (self.redis, self.db), (self.second, self.second_db)

@@ -31,7 +31,7 @@ class Timeouts(Case):
         self.assertIn(self.late(waiter, "w", 1), TROUBLE)
 
     def test_paused_process_does_not_trust_an_old_outage(self):
-        client = self.actor(url=self.redis.url + "?connect_timeout=500ms")
+        client = self.actor(url=self.redis.url + "?connect_timeout=500ms&recovery_period=0")
         client.hold("h")
         self.redis.kill()
         self.assertEqual(client.acquire("during", key="other", wait=0), "PAWL_ECONNECT")
@@ -224,7 +224,7 @@ class Outages(Case):
             words = line.split(b'"')
             if b"lua" in line.split(b"]")[0] or words[1].upper() not in (b"EVALSHA", b"EVAL"):
                 continue
-            if int(words[5]) == 5 and words[9].startswith(redis_format.QUEUE_PREFIX.encode()):
+            if int(words[5]) == 6 and words[9].startswith(redis_format.QUEUE_PREFIX.encode()):
                 heartbeats.append(at)
         # Count requests per 10 ms, skipping the catch-up burst in the first second.
         first = heartbeats[0]

@@ -6,7 +6,7 @@
 --   the heartbeats of the waiting clients (queue.lua)
 --   the tombstones (hold.lua)
 --   the token counter (token.lua)
--- A client with a recovery period adds the key of the recovery marker (recovery.lua) at the end.
+-- The key of the recovery marker (recovery.lua) follows, unless the client has recovery_period=0.
 --
 -- acquire, release, heartbeat, force, reclaim and init use this layout, with two variants:
 --   A batch of acquires for different locks has these keys for each request, and then one marker.
@@ -47,3 +47,8 @@ local N_RENEW_SHARED_ARGS = 2
 local RENEWAL_FORMAT = 'sssss'
 -- The first three of those fields, which are all that the fast path needs.
 local RENEWAL_UP_TO_LEASE = 'sss'
+
+-- In call_in, three shared arguments are followed by one packed argument for each claim.
+local N_CALL_IN_SHARED_ARGS = 3
+-- owner, id, token, mode, ttl_ms
+local CLAIM_FORMAT = 'sssss'

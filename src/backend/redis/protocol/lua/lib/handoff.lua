@@ -259,7 +259,8 @@ local function hand_off(context)
   -- after it has made another write.
   if redis.pcall('ZREM', context.queue, entry) ~= 1 then return NO_WAITER end
   local hold_id, granted_ttl_ms = string.sub(grant_field, 2), ttl_ms
-  if not take_successor(context, hold_id) then
+  local is_successor = take_successor(context, hold_id)
+  if not is_successor then
     --@import provisional_ms
     granted_ttl_ms = provisional_ms(context, subscriber, ttl_ms)
   end
@@ -270,8 +271,10 @@ local function hand_off(context)
                                       granted_ttl_ms, context.now_text) then
     return NO_WAITER
   end
-  -- The last argument says whether the grant has the full lease, and needs no confirmation.
-  announce_grant(context, subscriber, hold_id, token, granted_ttl_ms == ttl_ms)
+  -- The last argument says whether the grant has the full lease, and needs no confirmation. A
+  -- short lease is granted in full anyway, but the ledger lists it only when the waiter confirms.
+  announce_grant(context, subscriber, hold_id, token,
+                 is_successor or granted_ttl_ms == ttl_ms and not context.has_ledger)
   invite_successor(context, subscriber)
   return MUST_WAIT
 end

@@ -10,6 +10,7 @@
 --            this node was known to be the primary.
 --   process  the server's run id, and how often that process had changed its role
 --   flushes  in a cluster, how often this primary had been flushed
+--   slot_flushes  in a cluster, how often this primary had run CLUSTER FLUSHSLOT
 --   imports  in a cluster, how often this primary had received keys from other shards
 --   period   the longest recovery_period, and therefore the longest lease, of recent clients
 --   expires  the time by which all leases granted so far will have ended, in ms
@@ -24,7 +25,8 @@
 --   contact  when a cluster's primary last found that it reaches a majority, counting itself
 --   pong     the time of the newest pong at the last such check
 --   earlier_pong  the time of the newest pong that is clearly older: see record_pongs
--- The Kubernetes preStop hook adds the field migrations: see has_finished_migrations.
+-- The Kubernetes preStop hook adds the field migrations: see has_finished_migrations. The hash also
+-- has the fields of short_wait.lua and ledger.lua.
 --
 -- A cluster node has no key of its own: resharding can move any key to another node. So the node
 -- keeps copies of its marker under the first MARKER_COPIES hash tags that it serves. The tags are
@@ -86,7 +88,7 @@ end
 local function read_marker(key)
   local fields = redis.call('HMGET', key, 'replid', 'epoch', 'process', 'period', 'expires',
                             'start', 'wait', 'cause', 'noticed', 'contact', 'witness',
-                            'pong', 'earlier_pong', 'flushes', 'imports', 'saved')
+                            'pong', 'earlier_pong', 'flushes', 'imports', 'saved', 'slot_flushes')
   return {replid = fields[1], epoch = fields[2] or NO_EPOCH, process = fields[3] or '',
           period = tonumber(fields[4]) or 0, expires = tonumber(fields[5]) or 0,
           start = tonumber(fields[6]) or 0, wait = tonumber(fields[7]) or 0,
@@ -94,7 +96,7 @@ local function read_marker(key)
           contact = tonumber(fields[10]) or 0, witness = fields[11] or '',
           pong = tonumber(fields[12]) or 0, earlier_pong = tonumber(fields[13]) or 0,
           flushes = tonumber(fields[14]) or 0, imports = tonumber(fields[15]) or 0,
-          saved = tonumber(fields[16]) or 0}
+          saved = tonumber(fields[16]) or 0, slot_flushes = tonumber(fields[17]) or 0}
 end
 
 -- Reads the recovery marker. Returns it and the list of keys to which save_marker must write it, or

@@ -13,6 +13,7 @@
 --   foreign   true if the key is not a pawl lock of this format version, and must not be changed
 --   error     PAWL_EWRONGTYPE or PAWL_EVERSION, if a foreign key is not another library's lock
 --   ttl_ms    the key's PTTL, for a plain record or a foreign key
+--   was_swept true if open_record has swept a group, which may have shortened or deleted the key
 --   swept_ms, next_sweep_ms   only for a group: the last and the next check for expired holders
 -- The table has no field for the form. Instead, plain is set only for a plain record, and swept_ms
 -- only for a group, so "if record.swept_ms" means "if this is a group". A free lock and a foreign
@@ -146,7 +147,7 @@ local function open_record(lock, now_us)
     if reply ~= 1 then return nil, reply.err end
   elseif is_sweep_due(record) then
     --@import sweep_group
-    err = sweep_group(record)
+    record.was_swept, err = true, sweep_group(record)
     if err then return nil, err end
   end
   return record

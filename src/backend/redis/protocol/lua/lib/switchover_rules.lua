@@ -83,7 +83,9 @@ local function find_witness(marker, client, texts)
   -- has lost locks. With counts of 0, the call tests for any flush and any import since this
   -- process started.
   -- model: marker/witness
-  if may_have_missed_flush({flushes = 0, imports = 0}, texts.commandstats) then return '' end
+  if may_have_missed_flush({flushes = 0, imports = 0, slot_flushes = 0}, texts.commandstats) then
+    return ''
+  end
   -- The marker identifies the last primary only if it has this server's previous replication ID.
   if not run_id or marker.replid ~= parse_field(texts.replication, 'master_replid2') then return '' end
   return follows_witness_directly(marker, client, texts) and run_id .. ' ' .. marker.replid or ''

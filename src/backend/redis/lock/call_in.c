@@ -1,0 +1,317 @@
+/* Sends call-ins, claims and the reclaims that follow from them. See call_in.h. */
+#include "backend/redis/lock/call_in.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include <pawl.h>
+
+#include "backend/backend.h"
+#include "backend/redis/lock/store.h"
+#include "backend/redis/node/node.h"
+#include "backend/redis/node/replacement.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/request.h"
+#include "net/loop.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
+
+#define BATCH_MAX 128
+/* Claims and reclaims overtake all other requests. Without this limit, those of a client with very
+ * many locks would keep the server busy beyond the command timeout. */
+#define PENDING_MAX 2048
+
+/* One call of call_in.lua, which owns its key and its claims. */
+struct call {
+    struct pawli_request req;
+    struct pawli_redis_store *store;
+    struct pawli_key *key;
+    struct pawli_claim_item items[];
+};
+
+struct reclaim {
+    struct pawli_request req;
+    struct pawli_redis_hold *hold;
+    char holds[PAWLI_HOLD_TEXT_SIZE];
+};
+
+static void on_reply(struct pawli_request *req);
+
+static struct pawli_node *node_of(const struct pawli_redis_store *store,
+                                  const struct pawli_key *key)
+{
+    return store->topology->ops->node_for_key(store->topology, key);
+}
+
+/* Returns for how many more ms the application relies on the hold. Not positive if it has ended. */
+static int64_t remaining_ms(const struct pawli_claim *claim)
+{
+    return claim->hold->events->remaining_ns(claim->hold, claim->token) / PAWLI_NS_PER_MS;
+}
+
+/* Creates a call with room for @n_max claims. It takes over @key, which selects the node. Returns
+ * NULL if @key is NULL or memory runs out. */
+static struct call *new_call(struct pawli_redis_store *store, struct pawli_key *key, size_t n_max)
+{
+    struct call *call = key != NULL ? malloc(sizeof *call + n_max * sizeof *call->items) : NULL;
+
+    if (call == NULL) {
+        free(key);
+        return NULL;
+    }
+    call->store = store;
+    call->key = key;
+    call->req = (struct pawli_request){ .op = PAWLI_OP_CALL_IN,
+                                        .key = key,
+                                        .call_in = { .items = call->items, .proof_age_ms = -1 },
+                                        .done = on_reply };
+    return call;
+}
+
+/* ---- Calling in ---- */
+
+/* Asks the node of @oldest, the claim with the oldest proof there, whether it needs claims. */
+static void call_in_for(struct pawli_redis_store *store, const struct pawli_claim *oldest)
+{
+    struct call *call = new_call(store, pawli_key_from_name(oldest->hold->name), 0);
+
+    if (call == NULL)
+        return;
+    call->req.call_in.proof_age_ms = (pawli_boot_ns() - oldest->proven_ns) / PAWLI_NS_PER_MS;
+    pawli_redis_send(store, &call->req);
+}
+
+static void call_in_at_each_node(struct pawli_redis_store *store)
+{
+    struct pawli_call_in *call_in = &store->call_in;
+
+    FOR_EACH (struct pawli_claim, claim, &call_in->claims, link) {
+        struct pawli_node *node = node_of(store, claim->key);
+
+        if (call_in->has_failed)
+            claim->proven_ns = INT64_MIN / 2;
+        if (node->oldest_claim == NULL || claim->proven_ns < node->oldest_claim->proven_ns)
+            node->oldest_claim = claim;
+    }
+    call_in->has_failed = call_in->has_more = false;
+    FOR_EACH (struct pawli_claim, claim, &call_in->claims, link) {
+        struct pawli_node *node = node_of(store, claim->key);
+
+        if (node->oldest_claim != claim)
+            continue;
+        node->oldest_claim = NULL;
+        call_in_for(store, claim);
+    }
+}
+
+/* Each period has its call-in, even if earlier ones have no reply yet. On a slow network, they then
+ * still reach the server twice a second.
+ * model: short_wait/call-in */
+static void on_timer(struct pawli_timer *timer)
+{
+    struct pawli_redis_store *store =
+        PAWLI_CONTAINER(timer, struct pawli_redis_store, call_in.timer);
+    struct pawli_call_in *call_in = &store->call_in;
+    bool is_unanswered = call_in->awaits_reply;
+
+    pawli_replacement_probe_stop(&call_in->probe);
+    call_in->awaits_reply = !pawli_list_empty(&call_in->claims);
+    if (!call_in->awaits_reply)
+        return;
+    if (store->recovery.is_default)
+        pawli_replacement_look(&call_in->probe, store->topology->ops->primary(store->topology, 0),
+                               is_unanswered);
+    call_in_at_each_node(store);
+    pawli_loop_timer_set(store->loop, timer, pawli_after_ns(PAWLI_CALL_IN_MS));
+}
+
+/* Counts replies to claims or reclaims. After the last one, continues with those that had to wait.
+ * After a failure, that is left to the timer. */
+static void finish_pending(struct pawli_redis_store *store, size_t n, bool has_failed)
+{
+    struct pawli_call_in *call_in = &store->call_in;
+
+    call_in->n_pending -= n;
+    call_in->has_failed |= has_failed;
+    if (call_in->n_pending == 0 && call_in->has_more && !call_in->has_failed && !store->closing)
+        call_in_at_each_node(store);
+}
+
+/* ---- Restoring holds during a recovery period ---- */
+
+static void on_reclaim_reply(struct pawli_request *req)
+{
+    struct reclaim *reclaim = PAWLI_CONTAINER(req, struct reclaim, req);
+    struct pawli_redis_hold *hold = reclaim->hold;
+    int code = req->reply.code == PAWL_ENOTHELD ? PAWL_ELOST_TAKEN : req->reply.code;
+
+    pawli_redis_request_done(hold->store, req);
+    hold->claim.is_reclaiming = false;
+    hold->claim.proven_ns = req->sent_ns;
+    /* A hold that is no longer in the list was released or detached meanwhile. */
+    if (pawl_is_lost(code) && !pawli_list_empty(&hold->claim.link))
+        hold->base.events->lost(&hold->base, code);
+    finish_pending(hold->store, 1, code != 0 && !pawl_is_lost(code));
+    pawli_redis_hold_unref(hold);
+    free(reclaim);
+}
+
+/* Restores a hold for the rest of its lease. Returns false if memory runs out. */
+static bool send_reclaim(struct pawli_claim *claim, int64_t ttl_ms)
+{
+    struct pawli_redis_hold *hold = pawli_redis_hold_of(claim->hold);
+    struct reclaim *reclaim = malloc(sizeof *reclaim);
+
+    if (reclaim == NULL)
+        return false;
+    reclaim->hold = hold;
+    (void)pawli_redis_format_hold(hold, reclaim->holds);
+    reclaim->req = pawli_redis_reclaim_request(hold, reclaim->holds, ttl_ms, on_reclaim_reply);
+    reclaim->req.deadline_ns = pawli_after_ns(ttl_ms);
+    claim->is_reclaiming = true;
+    hold->refs++;
+    pawli_redis_send(hold->store, &reclaim->req);
+    return true;
+}
+
+/* ---- Claims ---- */
+
+static void send_batch(struct call **batch)
+{
+    if (*batch != NULL)
+        pawli_redis_send((*batch)->store, &(*batch)->req);
+    *batch = NULL;
+}
+
+/* Adds a claim to *@batch, which it creates if necessary and sends when it has @n_max claims.
+ * Returns false if memory runs out. */
+static bool add_to_batch(struct pawli_redis_store *store, struct call **batch, size_t n_max,
+                         struct pawli_claim *claim, int64_t ttl_ms)
+{
+    struct pawli_claim_item item = { .key = pawli_key_from_name(claim->hold->name),
+                                     .owner = strdup(claim->hold->owner),
+                                     .token = claim->token,
+                                     .mode = claim->hold->mode,
+                                     .ttl_ms = ttl_ms };
+
+    if (*batch == NULL)
+        *batch = new_call(store, pawli_key_from_name(claim->hold->name), n_max);
+    if (*batch == NULL || item.key == NULL || item.owner == NULL) {
+        free(item.key);
+        free(item.owner);
+        return false;
+    }
+    memcpy(item.id, claim->id, sizeof item.id);
+    (*batch)->items[(*batch)->req.call_in.n++] = item;
+    claim->proven_ns = pawli_boot_ns();
+    if ((*batch)->req.call_in.n == n_max)
+        send_batch(batch);
+    return true;
+}
+
+/* Claims or reclaims each hold on @node that the server has not confirmed since @asked_ns. */
+static void send_claims(struct pawli_redis_store *store, struct pawli_node *node, int64_t asked_ns,
+                        bool must_reclaim)
+{
+    struct pawli_call_in *call_in = &store->call_in;
+    /* A proxy may send a whole batch to the shard of its first key, where the other locks would
+     * seem to be lost. */
+    size_t n_max =
+        pawli_node_conn(node)->is_direct && !pawli_node_enforces_slots(node) ? BATCH_MAX : 1;
+    struct call *batch = NULL;
+
+    FOR_EACH (struct pawli_claim, claim, &call_in->claims, link) {
+        int64_t ttl_ms;
+
+        if (claim->proven_ns > asked_ns || claim->is_reclaiming ||
+            node_of(store, claim->key) != node || (ttl_ms = remaining_ms(claim)) <= 0)
+            continue;
+        if (call_in->n_pending == PENDING_MAX) {
+            call_in->has_more = true;
+            break;
+        }
+        claim->was_sent = true;
+        if (must_reclaim ? send_reclaim(claim, ttl_ms)
+                         : add_to_batch(store, &batch, n_max, claim, ttl_ms))
+            call_in->n_pending++;
+    }
+    send_batch(&batch);
+}
+
+static void on_reply(struct pawli_request *req)
+{
+    struct call *call = PAWLI_CONTAINER(req, struct call, req);
+    struct pawli_redis_store *store = call->store;
+    const struct pawli_reply *reply = &req->reply;
+    /* A client that has adopted a recovery_period meanwhile reclaims when it renews. */
+    bool must_reclaim = reply->call_in == PAWLI_CALL_IN_RECLAIM && store->recovery.is_default;
+
+    pawli_redis_request_done(store, req);
+    if (reply->code == 0 || reply->server_error != NULL)
+        store->call_in.awaits_reply = false;
+    if (reply->code == 0 && !store->closing) {
+        if (reply->call_in == PAWLI_CALL_IN_LOST)
+            store->env->revalidate(store->env->arg, NULL, 0);
+        if (reply->asked_age_ms >= 0 && (req->call_in.n == 0 || must_reclaim))
+            send_claims(store, node_of(store, call->key),
+                        pawli_boot_ns() - reply->asked_age_ms * PAWLI_NS_PER_MS, must_reclaim);
+    }
+    if (req->call_in.n > 0)
+        finish_pending(store, req->call_in.n, reply->code != 0);
+    for (size_t i = 0; i < req->call_in.n; i++) {
+        free(call->items[i].key);
+        free(call->items[i].owner);
+    }
+    free(call->key);
+    free(call);
+}
+
+/* ---- The interface ---- */
+
+void pawli_call_in_init(struct pawli_redis_store *store)
+{
+    pawli_list_init(&store->call_in.claims);
+    store->call_in.timer.fire = on_timer;
+}
+
+void pawli_call_in_destroy(struct pawli_redis_store *store)
+{
+    pawli_loop_timer_clear(store->loop, &store->call_in.timer);
+    pawli_replacement_probe_stop(&store->call_in.probe);
+    while (!pawli_list_empty(&store->call_in.claims))
+        pawli_list_remove(store->call_in.claims.next);
+}
+
+void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *claim)
+{
+    struct pawli_call_in *call_in = &store->call_in;
+
+    /* The gate of a Redlock has no remaining_ns. Its loss costs only fairness. */
+    if (!pawli_redis_has_marker(store) || claim->hold->events->remaining_ns == NULL)
+        return;
+    pawli_list_remove(&claim->link);
+    pawli_list_append(&call_in->claims, &claim->link);
+    if (!pawli_timer_is_set(&call_in->timer))
+        pawli_loop_timer_set(store->loop, &call_in->timer, pawli_after_ns(PAWLI_CALL_IN_MS));
+}
+
+void pawli_call_in_now(struct pawli_redis_store *store)
+{
+    struct pawli_key *key = NULL;
+    struct call *call;
+
+    if (!pawli_list_empty(&store->call_in.claims)) {
+        call_in_at_each_node(store);
+        return;
+    }
+    /* Outside a cluster, a call without claims does not send its key. */
+    (void)pawli_key_new(NULL, "any", strlen("any"), &key);
+    call = new_call(store, key, 0);
+    if (call != NULL)
+        pawli_redis_send(store, &call->req);
+}

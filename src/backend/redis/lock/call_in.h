@@ -1,0 +1,57 @@
+/* Calls in at the server twice a second while the client holds locks. After a possible data loss or
+ * an eviction, the server grants nothing for a short wait (lua/lib/short_wait.lua). The call-in
+ * notices that in time, and then claims each hold. If a claim shows that a lock was lost, the wait
+ * becomes a recovery period, and this module restores all holds, also those that are not renewed.
+ * Runs on the event loop. */
+#ifndef PAWLI_REDIS_LOCK_CALL_IN_H
+#define PAWLI_REDIS_LOCK_CALL_IN_H
+
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+#include "backend/backend.h"
+#include "backend/redis/node/replacement.h"
+#include "backend/redis/protocol/keys.h"
+#include "util/list.h"
+#include "util/timers.h"
+
+struct pawli_redis_store;
+
+/* A hold that one server has granted. Its owner initializes `link`, and removes it from its list
+ * when the hold ends. Requests copy what they need, so the claim may be freed at any time. */
+struct pawli_claim {
+    struct pawli_list link; /* in pawli_call_in.claims */
+    struct pawli_hold *hold;
+    const struct pawli_key *key;
+    const char *id;
+    uint64_t token;
+    /* When the last request was sent that showed this hold to the server, or that was granted. */
+    int64_t proven_ns;
+    /* The claim was sent, so the ledger may list the hold, and only the release script removes
+     * it. */
+    bool was_sent;
+    bool is_reclaiming;
+};
+
+struct pawli_call_in {
+    struct pawli_list claims;
+    struct pawli_timer timer;
+    size_t n_pending;  /* claims and reclaims without a reply */
+    bool has_more;     /* the limit on pending claims has kept some from being sent */
+    bool has_failed;   /* a claim may not have arrived, so all must be sent again */
+    bool awaits_reply; /* the server has not replied since the last call-in */
+    struct pawli_replacement_probe probe;
+};
+
+void pawli_call_in_init(struct pawli_redis_store *store);
+/* Call before the nodes are closed. */
+void pawli_call_in_destroy(struct pawli_redis_store *store);
+/* Starts to call in for a granted hold. The caller has set the members of @claim from `hold` to
+ * `proven_ns`. */
+void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *claim);
+/* Calls in at once, after a reconnect. A client without locks does that too, so that a short wait
+ * is over by the time of its next acquire. */
+void pawli_call_in_now(struct pawli_redis_store *store);
+
+#endif

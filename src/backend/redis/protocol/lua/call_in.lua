@@ -1,0 +1,81 @@
+-- A client that holds locks sends this twice a second, to learn whether the server wants to hear of
+-- them. If so, it sends the script again with a claim for each hold. See lib/short_wait.lua.
+--
+-- KEYS are the claimed locks, followed by the recovery marker. After the shared arguments, ARGV has
+-- one argument per claim, with these NUL-terminated fields:
+--   owner, id, token, mode   those of the hold
+--   ttl_ms                   for how much longer the client relies on the lock
+--
+-- Replies:
+--   {PAWL_OK, now_us, age_ms, CALL_IN_*}
+--       The client must claim each hold that the server has not confirmed in the last age_ms. The
+--       age is -1 if no claims are needed.
+--   {PAWL_ESERVER, now_us, message}
+-- proof_age_ms is the age of the client's oldest confirmation, or -1 if it holds no lock.
+local settings, proof_age_ms, latency_us = ARGV[1], ARGV[2] + 0, ARGV[3] + 0
+local n_claims = #ARGV - N_CALL_IN_SHARED_ARGS
+local marker = KEYS[n_claims + 1]
+
+--@import server_time, check_recovery, from_marker, format_integer
+local now_us = server_time()
+local refusal, status = check_recovery(marker, settings, now_us, nil, CHECK_US)
+if not status then return refusal end
+
+-- A client with recovery_period restores its locks when it renews them, and claims them only for
+-- the ledger. For the others, noticed is the time of the last possible or proven data loss.
+local ledger_us = status.has_ledger and from_marker(status, redis.pcall('HGET', status.key, 'ledger'))
+local asked_us = math.max(tonumber(ledger_us) or 0, status.noticed or 0)
+local age_ms = asked_us == 0 and -1 or math.max(math.floor((now_us - asked_us) / 1000), 0)
+if status.noticed and status.start_us then return {PAWL_OK, now_us, age_ms, CALL_IN_RECLAIM} end
+
+-- Keep a short wait running until this client's claims have had time to arrive, even if its network
+-- is slow or it has very many locks. The limit ends the wait if that client's claims keep failing.
+local claims_due_us = now_us + CALL_IN_MS * 1000 + latency_us
+if status.short_wait and proof_age_ms > age_ms and age_ms * 1000 < MAX_LATENCY_US and
+   claims_due_us > status.short_end then
+  redis.pcall('HDEL', status.key, '')
+  from_marker(status, redis.pcall('HSET', status.key, 'short_end', format_integer(claims_due_us)))
+end
+
+local outcome = CALL_IN_CLAIM
+for i = 1, n_claims do
+  --@import open_record, find_holder, has_hold, save_holder, read_entry, list_lock, mirror_lock
+  local lock = KEYS[i]
+  local owner, id, token, mode, ttl_text = struct.unpack(CLAIM_FORMAT, ARGV[i + N_CALL_IN_SHARED_ARGS])
+  local ttl_ms = ttl_text + 0
+  local record, err = open_record(lock, now_us)
+  if not record then return {PAWL_ESERVER, now_us, err} end
+  local holder = find_holder(record, owner)
+  local is_stored = holder and holder.token == token and has_hold(holder, id)
+  -- At maxmemory, Redis lets a script add data only after it has made another write.
+  redis.pcall('HDEL', lock, '')
+
+  -- model: short_wait/claim
+  if status.short_wait == RECOVERY_MAYBE_LOST then
+    if not is_stored then
+      err = status.start_period()
+      return err and {PAWL_ESERVER, now_us, err} or {PAWL_OK, now_us, 0, CALL_IN_RECLAIM}
+    end
+    -- The server may have lost only the last renewal. That needs no recovery period.
+    if holder.expires_ms < record.now_ms + ttl_ms then
+      holder.expires_ms, holder.lease_ms = record.now_ms + ttl_ms, math.max(holder.lease_ms, ttl_ms)
+      holder.longest_lease_ms = math.max(holder.longest_lease_ms, ttl_ms)
+      err = save_holder(record, holder)
+      if err then return {PAWL_ESERVER, now_us, err} end
+    end
+  end
+
+  -- model: eviction/claim
+  if status.has_ledger and is_stored then
+    mirror_lock(status, lock, now_us)
+  elseif status.has_ledger and record.size == 0 then
+    -- The key was evicted before the ledger listed it. Its other holds may be listed by now.
+    local listed_ms, listed_field = read_entry(status, lock, now_us)
+    local field = PLAIN_PREFIX .. id
+    local is_only_hold = mode == EXCLUSIVE_MODE and (listed_ms <= 0 or listed_field == field)
+    list_lock(status, lock, math.max(listed_ms, ttl_ms), is_only_hold and field or '', now_us)
+  elseif not is_stored then
+    outcome = CALL_IN_LOST
+  end
+end
+return {PAWL_OK, now_us, age_ms, outcome}
