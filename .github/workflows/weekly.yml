@@ -29,7 +29,7 @@ jobs:
         include:
           - name: Simulator with fresh seeds
             run: |
-              for option in '' --failover --sentinel --cluster --redlock; do
+              for option in '' --failover --defaults --sentinel --cluster --redlock; do
                 ./dev sim $option --first "$(date +%s)00000" --seeds 100000 --seconds 900
               done
           - name: Ordered recipe with fresh seeds

@@ -36,6 +36,7 @@ class Deployment:
     parameters = {}  # of the URL, for each value of `protection`
     lease_s = 6
     uncovered = set()  # the faults after which docs/backends permits a double grant
+    only_faults = None  # the names of its faults, if it does not get all that apply
     token_is_time = exact_busy = False  # see history.Settings
     has_servers = True
     crowd = 20  # waiters that the store can queue for one lock without slowing down
@@ -362,6 +363,17 @@ class Redis(RedisFamily):
         return self.server.calls("publish")
 
 
+class RedisDefaults(Redis):
+    """The default settings make data losses and evictions safe while all holders can call in."""
+
+    lease_s = 6
+    parameters = {"off": "recovery_period=0"}
+    uncovered = frozenset()
+    only_faults = frozenset(
+        ("restarted_empty", "restarted_cleanly", "flushed", "cache_filled", "scripts_flushed")
+    )
+
+
 class RedisRecovery(Redis):
     """The recovery period makes restarts that lose writes safe."""
 
@@ -438,6 +450,7 @@ class Cluster(Replicated):
 
 DEPLOYMENTS = {
     "redis": Redis,
+    "redis-defaults": RedisDefaults,
     "redis-recovery": RedisRecovery,
     "sentinel": Sentinel,
     "sentinel-one-replica": SentinelOneReplica,

@@ -21,6 +21,7 @@ from deployments import (
     Deployment,
     PostgreSQL,
     Redis,
+    RedisDefaults,
     RedisFamily,
     Replicated,
     Sentinel,
@@ -513,6 +514,25 @@ def locks_evicted(f):
     configure(f, maxmemory_policy="allkeys-random", maxmemory=1)
     f.wait(0.1, 0.5)
     configure(f, maxmemory=0, maxmemory_policy="noeviction")
+
+
+@fault("resources", on=RedisDefaults)
+def cache_filled(f):
+    """The application's cache grows until Redis evicts the keys with the shortest TTL: the locks."""
+    server = f.target.server
+    keys = [f"cache:{number}" for number in range(400)]
+    configure(f, maxmemory_policy="volatile-ttl", maxmemory=info(server, "used_memory") + 2_000_000)
+    for key in keys:
+        server("SET", key, "x" * 8000, "EX", 3600)
+        time.sleep(0.01)
+    server("DEL", *keys)
+    configure(f, maxmemory=0, maxmemory_policy="noeviction")
+    time.sleep(f.lease_s)  # an evicted lock stays busy for its lease
+
+
+@fault("empty-restarts", on=RedisDefaults)
+def flushed(f):
+    f.target.server("FLUSHALL")
 
 
 @fault("administration", on=Redis)

@@ -108,7 +108,8 @@ class Run:
 
     def cycle(self, seconds):
         """Random faults, then none, then faults of holders alone, to measure the takeover."""
-        workload, selected = self.workload, self.options.faults
+        workload = self.workload
+        selected = self.options.faults & (workload.deployment.only_faults or self.options.faults)
         quiet_s, takeover_s = 2 * self.lease_s + 1, self.lease_s + 3
         end = now() + int(max(seconds - quiet_s - takeover_s, seconds / 2) * S)
         for stream in concurrent.futures.as_completed(

@@ -80,6 +80,29 @@ MODELS = {
             (["PLAIN_RENEW"], False),
         ],
     ),
+    "short_wait": (
+        [],
+        [
+            ([], True),
+            (["NO_WAIT"], False),
+            (["FROZEN"], False),
+            (["NO_EVIDENCE"], False),
+            (["NO_RECLAIM"], False),
+            (["OLD_EXPIRY"], False),
+            (["OLD_CHECK"], False),
+        ],
+    ),
+    "eviction": (
+        [],
+        [
+            ([], True),
+            (["NO_LEDGER"], False),
+            (["NO_WAIT"], False),
+            (["NO_CLAIM"], False),
+            (["NO_RELIST"], False),
+            (["NO_UNLIST"], False),
+        ],
+    ),
     "reentry": (
         ["TMAX=8" if FULL else "TMAX=5"],
         [

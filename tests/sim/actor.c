@@ -270,7 +270,8 @@ static void check_time(const struct call *call, int result)
     struct sim_client *client = call->actor->client;
     int64_t took_ns = sim_boot_ns(client) - call->started_boot_ns;
     /* A try has twice the connect timeout to find a server, and then the command timeout. */
-    const int64_t try_ns = 3100 * SIM_MS;
+    /* With the default settings, it also sits out one short wait. */
+    const int64_t try_ns = (client->w->plan.uses_defaults ? 4600 : 3100) * SIM_MS;
     int64_t limit_ns = call->wait_ms * SIM_MS;
 
     if (result == PAWL_EBUSY && call->wait_ms != 0 && took_ns < limit_ns - SIM_MS)

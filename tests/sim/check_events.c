@@ -485,6 +485,7 @@ void sim_check_empty(struct sim_world *w)
         for (const struct fr_entry *e = w->server.db.bucket[i]; e != NULL; e = e->next)
             if (fr_peek(&w->server.db, &e->key) != NULL &&
                 !(e->expire_ms == FR_NO_EXPIRE && was_persisted(w, &e->key)) &&
-                !fr_is(&e->key, "pawl:r:{0}")) /* the recovery marker has no expiry */
+                /* The recovery markers have no expiry. */
+                !fr_is(&e->key, "pawl:r:{0}") && !fr_is(&e->key, "pawl:r:{0}:default"))
                 sim_fail(w, "I6: key %.*s is left", (int)e->key.len, e->key.data);
 }

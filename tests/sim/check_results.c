@@ -226,6 +226,7 @@ void sim_judge_acquire(const struct sim_observer *observer, struct sim_handle *h
     const struct sim_client *client = observer->client;
 
     if (result == PAWL_EBUSY && !any_showed(observer, IN_USE) &&
+        !sim_defaults_may_be_evicted(client->w, observer->hold.lock, observer->started_ns) &&
         !(observer->waits && observer->is_behind_waiter))
         reject(client, "acquire", result, "the lock was free");
     if (handle == NULL)
@@ -324,7 +325,8 @@ void sim_judge_release_by_text(const struct sim_observer *observer, int result)
     else if (result == PAWL_STILL_HELD && !any_showed(observer, HAS_OWNER))
         reject(client, call, result, "the owner had no hold");
     /* A recovering server also confirms the release of a hold that it may have lost. */
-    if (result >= 0 && client->w->plan.recovery_ms == 0 && !any_showed(observer, HAS_ID))
+    if (result >= 0 && client->w->plan.recovery_ms == 0 && !client->w->plan.uses_defaults &&
+        !any_showed(observer, HAS_ID))
         reject(client, call, result, "the store never had the hold");
 }
 

@@ -154,7 +154,9 @@ void sim_client_open(struct sim_client *client)
     opts.release_timeout_ms = sim_between(&client->rng, 1, 3) * 400;
     (void)snprintf(url, sizeof url, "redis+unix:///sim?recovery_period=%lldms",
                    (long long)w->plan.recovery_ms);
-    if (w->plan.store == SIM_CLUSTER)
+    if (w->plan.uses_defaults)
+        (void)snprintf(url, sizeof url, "redis+unix:///sim");
+    else if (w->plan.store == SIM_CLUSTER)
         sim_cluster_url(w, url, sizeof url);
     else if (w->plan.store == SIM_SENTINEL)
         sim_sentinel_url(w, url, sizeof url);

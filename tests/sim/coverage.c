@@ -72,9 +72,9 @@ static enum mode mode_of(enum sim_store store, bool failover)
 }
 
 unsigned sim_coverage_report_gaps(const struct sim_coverage *sum, enum sim_store store,
-                                  bool failover)
+                                  bool failover, bool has_default_faults)
 {
-    enum mode mode = mode_of(store, failover);
+    enum mode mode = mode_of(store, failover || has_default_faults);
     unsigned n_gaps = 0;
 
     for (int i = 0; i < SIM_N_WORKLOADS; i++) {
@@ -84,7 +84,10 @@ unsigned sim_coverage_report_gaps(const struct sim_coverage *sum, enum sim_store
         }
     }
     for (enum sim_fault_kind kind = 0; kind < SIM_N_FAULTS; kind++) {
-        if (sum->faults[kind] == 0 && (fault_absent_from[kind] & mode) == 0) {
+        bool is_expected =
+            has_default_faults ? sim_defaults_cover(kind) : (fault_absent_from[kind] & mode) == 0;
+
+        if (sum->faults[kind] == 0 && is_expected) {
             printf("never occurred: the fault '%s'\n", sim_fault_name(kind));
             n_gaps++;
         }

@@ -38,6 +38,7 @@ static void promote(struct sim_world *w, void *arg, int64_t down_ms)
 {
     (void)arg;
     sim_log(w, "promoted", down_ms, 0);
+    w->loss_ns = w->now_ns;
     sim_copy_db(&w->server.db, &w->replica);
     if (down_ms % 2 == 0) /* a proxy keeps the connections open */
         w->server.db.replid++;
@@ -48,6 +49,7 @@ static void promote(struct sim_world *w, void *arg, int64_t down_ms)
 void sim_failover(struct sim_world *w, const struct sim_fault *fault)
 {
     sim_copy_db(&w->replica, &w->server.db);
+    sim_defaults_strip_replica(&w->replica);
     sim_at(w, w->now_ns + fault->for_ns, promote, NULL, fault->amount * w->plan.lease_ms / 2000);
 }
 
@@ -85,13 +87,16 @@ void sim_failover_check_held(struct sim_world *w, const struct sim_handle *handl
     const struct pawli_hold *hold = &handle->lock->parts[0]->hold;
     uint64_t *max_token = w->check->lock[handle->lock_number].max_token_by_mode;
     const struct sim_promise *detached = &w->check->lock[handle->lock_number].detached;
+    /* No client calls in for a detached hold, so the default settings cannot protect it. */
+    bool may_be_lost = w->plan.has_default_faults && w->loss_ns != 0 &&
+                       w->loss_ns + SIM_LONG_LEASE * w->plan.lease_ms * SIM_MS > w->now_ns;
 
     for (enum pawl_mode mode = PAWL_MODE_EXCLUSIVE; mode <= PAWL_MODE_SEMAPHORE; mode++)
         if (conflict(mode, hold->mode) && handle->token < max_token[mode])
             sim_fail(w, "double grant: client %d holds token %llu after %llu was granted",
                      handle->client->number, (unsigned long long)handle->token,
                      (unsigned long long)max_token[mode]);
-    if (w->now_ns < detached->until_ns && handle->token > detached->token &&
+    if (!may_be_lost && w->now_ns < detached->until_ns && handle->token > detached->token &&
         conflict(detached->mode, hold->mode))
         sim_fail(w, "double grant: client %d holds the lock before a detached handle's deadline",
                  handle->client->number);

@@ -55,6 +55,8 @@ struct fr_db {
     bool oom;       /* at the memory limit */
     bool misconf;   /* reject writes with MISCONF */
     unsigned replid;
+    bool is_nearly_full; /* INFO shows that the server is about to evict keys */
+    unsigned n_evicted;
     char replication[128]; /* further lines of INFO replication */
     char cluster_nodes[384];
 };

@@ -208,6 +208,8 @@ static void inject(struct sim_world *w, void *arg, int64_t number)
         return;
     sim_log(w, sim_fault_name(fault->kind), fault->client, fault->for_ns);
     w->coverage.faults[fault->kind]++;
+    if (w->plan.has_default_faults && sim_defaults_inject(w, fault))
+        return;
     if (w->plan.store == SIM_CLUSTER && sim_cluster_inject(w, fault))
         return;
     if (w->plan.store == SIM_SENTINEL && sim_sentinel_inject(w, fault))

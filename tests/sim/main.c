@@ -20,6 +20,7 @@ struct options {
     bool quiet;
     bool failover;
     bool protect;
+    bool defaults;
     enum sim_store store;
 };
 
@@ -139,7 +140,8 @@ static void report(const struct sim_plan *plan, struct fr_lua *lua, const struct
 {
     struct sim_plan small = *plan;
     struct sim_result last;
-    const char *failover_flag = plan->recovery_ms > 0 ? " --failover" : " --unprotected-failover";
+    const char *failover_flag =
+        plan->recovery_ms > 0 || plan->uses_defaults ? " --failover" : " --unprotected-failover";
 
     printf("seed %llu failed: %s\n", (unsigned long long)plan->seed, result->failure);
     if (!first)
@@ -152,7 +154,7 @@ static void report(const struct sim_plan *plan, struct fr_lua *lua, const struct
     printf("replay: ./dev sim --seed %llu --mask %u --clients %d --actors %d --ms %lld%s%s\n",
            (unsigned long long)small.seed, (unsigned)small.mask, small.n_clients, small.n_actors,
            (long long)(small.run_ns / SIM_MS), small.failover ? failover_flag : "",
-           store_flags[small.store]);
+           small.has_default_faults ? " --defaults" : store_flags[small.store]);
     (void)fflush(stdout);
 }
 
@@ -161,7 +163,9 @@ static void report(const struct sim_plan *plan, struct fr_lua *lua, const struct
 static void make_plan(struct sim_plan *plan, const struct options *options, uint64_t seed)
 {
     sim_plan_make(plan, seed);
-    if (options->failover || options->store != SIM_SINGLE)
+    if (options->defaults)
+        sim_plan_add_defaults(plan, options->protect || !options->failover);
+    else if (options->failover || options->store != SIM_SINGLE)
         sim_plan_add_failovers(plan, options->protect || !options->failover);
     if (options->store == SIM_REDLOCK)
         sim_plan_add_quorum(plan);
@@ -219,7 +223,8 @@ static int run_many(const struct options *options, struct fr_lua *lua)
            (unsigned long long)total.sum.n_lost, (unsigned long long)total.sum.n_unknown,
            (unsigned long long)total.sum.n_orphans);
     if (total.n_seeds >= SIM_COVERAGE_SEEDS)
-        n_gaps = sim_coverage_report_gaps(&total.sum.coverage, options->store, options->failover);
+        n_gaps = sim_coverage_report_gaps(&total.sum.coverage, options->store, options->failover,
+                                          options->defaults);
     printf("%llu passed, %llu failed, 0 skipped\n",
            (unsigned long long)(total.n_seeds - total.n_failed),
            (unsigned long long)total.n_failed + n_gaps);
@@ -265,7 +270,7 @@ static int usage(void)
                           "[--stop FAILURES]\n"
                           "       sim --seed S [--mask M] [--clients N] [--actors N] [--ms T] "
                           "[--quiet]\n"
-                          "Both accept --redlock, --cluster or --sentinel, "
+                          "Both accept --defaults, --redlock, --cluster or --sentinel, "
                           "and --failover or --unprotected-failover.\n");
     return 2;
 }
@@ -280,6 +285,8 @@ int main(int argc, char **argv)
     for (int i = 1; i < argc; i++) {
         if (strcmp(argv[i], "--quiet") == 0)
             options.quiet = true;
+        else if (strcmp(argv[i], "--defaults") == 0)
+            options.defaults = true;
         else if (strcmp(argv[i], "--redlock") == 0)
             options.store = SIM_REDLOCK;
         else if (strcmp(argv[i], "--cluster") == 0)

@@ -16,6 +16,7 @@ fake_redis = static_library('fake_redis',
 sim_world = files(
   'actor.c', 'check_queue.c', 'check_store.c', 'check_events.c', 'check_results.c',
   'client.c', 'cluster.c', 'faults.c',
+  'defaults.c',
   'failover.c', 'net.c', 'plan.c', 'quorum.c', 'run.c',
   'sentinel.c', 'server.c', 'platform.c', 'world.c')
 

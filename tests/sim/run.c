@@ -71,7 +71,7 @@ static bool all_idle(const struct sim_world *w)
 /* Liveness (I5): with no new acquires, every actor must finish. */
 static void settle(struct sim_world *w)
 {
-    int64_t bound_ns = w->now_ns + 10 * SIM_SECOND +
+    int64_t bound_ns = w->now_ns + (w->plan.uses_defaults ? 45 : 10) * SIM_SECOND +
                        w->plan.n_clients * w->plan.n_actors * 25 * w->plan.lease_ms * SIM_MS;
 
     while (!all_idle(w) && w->now_ns < bound_ns && !sim_failed(w))

@@ -80,9 +80,11 @@ enum sim_store { SIM_SINGLE, SIM_REDLOCK, SIM_CLUSTER, SIM_SENTINEL };
 
 struct sim_plan {
     uint64_t seed;
-    bool failover;       /* see failover.c */
-    int64_t recovery_ms; /* recovery_period */
-    int n_nodes;         /* of a Redlock or Cluster run (quorum.h); otherwise 0 */
+    bool failover;           /* see failover.c */
+    int64_t recovery_ms;     /* recovery_period */
+    bool has_default_faults; /* see defaults.c */
+    bool uses_defaults;      /* the clients set no recovery_period */
+    int n_nodes;             /* of a Redlock or Cluster run (quorum.h); otherwise 0 */
     enum sim_store store;
     int n_clients;
     int n_actors; /* per client */
@@ -114,6 +116,16 @@ struct sim_plan {
 void sim_plan_make(struct sim_plan *plan, uint64_t seed);
 /* Replaces the faults that recovery_period does not cover by failovers. */
 void sim_plan_add_failovers(struct sim_plan *plan, bool protect);
+/* Replaces the faults that the default settings do not cover by data losses and evictions. Unless
+ * @protect is set, the clients have recovery_period=0. */
+void sim_plan_add_defaults(struct sim_plan *plan, bool protect);
+bool sim_defaults_cover(enum sim_fault_kind kind);
+/* Returns true if it has injected @fault, which must outlive the run. */
+bool sim_defaults_inject(struct sim_world *w, struct sim_fault *fault);
+/* Returns whether @lock was evicted so recently that its lease may have run at @since_ns. */
+bool sim_defaults_may_be_evicted(const struct sim_world *w, int lock, int64_t since_ns);
+/* Removes from a copy of the data what the scripts do not replicate. */
+void sim_defaults_strip_replica(struct fr_db *replica);
 void sim_plan_print(const struct sim_plan *plan);
 const char *sim_fault_name(enum sim_fault_kind kind);
 
@@ -161,7 +173,7 @@ struct sim_coverage {
 void sim_coverage_add(struct sim_coverage *sum, const struct sim_coverage *run);
 /* Prints a line for all that the mode supports but @sum lacks. Returns the number of lines. */
 unsigned sim_coverage_report_gaps(const struct sim_coverage *sum, enum sim_store store,
-                                  bool failover);
+                                  bool failover, bool has_default_faults);
 
 /* ---- the world ---- */
 
@@ -263,6 +275,8 @@ struct sim_world {
     bool server_scheduled;
     int64_t server_max_us; /* highest clock reading so far */
     bool data_lost;
+    int64_t evicted_ns[SIM_LOCKS_MAX]; /* when each lock was last evicted, or 0 */
+    int64_t loss_ns; /* when the server last lost or evicted data, in a failover run */
     uint64_t n_served;
     int serving; /* the node that is executing a command; 0 for the single server */
 

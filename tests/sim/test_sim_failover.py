@@ -24,6 +24,18 @@ def test_failover_without_recovery_period_grants_twice():
     assert "double grant" in simulate("--unprotected-failover", "--seeds", 100, "--stop", 1).stdout
 
 
+@pytest.mark.parametrize("first, seeds", [(1, 100), pytest.param(101, 400, marks=pytest.mark.slow)])
+def test_default_settings_prevent_double_grants(first, seeds):
+    result = simulate("--defaults", "--first", first, "--seeds", seeds)
+    assert result.returncode == 0, result.stdout
+    assert f"\n{seeds} passed" in result.stdout
+
+
+def test_data_loss_and_eviction_grant_twice_if_the_defaults_are_turned_off():
+    result = simulate("--defaults", "--unprotected-failover", "--seeds", 100, "--stop", 1)
+    assert "double grant" in result.stdout
+
+
 @pytest.mark.parametrize(
     "args",
     [
