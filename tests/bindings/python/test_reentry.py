@@ -356,6 +356,26 @@ def test_chain_of_overlapping_blocks_frees_its_old_handles(client, chain):
     assert n_alive[0] < 10
 
 
+def test_work_started_under_a_kept_lock_stays_background_work_after_an_inner_block(client):
+    from pawl import _request
+
+    view = client.lock("k")
+    view._settings = view._settings._replace(guards_endpoint=True)  # as for a Django view
+    request = _request.RequestScope(lambda *_: False)
+    with _request.entered(request), ThreadPoolExecutor(1) as pool:
+        with view:
+            task = contextvars.copy_context()
+
+        def start_background_work():
+            with client.lock("other"):
+                return contextvars.copy_context()
+
+        background = pool.submit(task.run, start_background_work).result()
+        assert pool.submit(background.run, count_grants, client.lock("k")).result() == 0
+        assert count_grants(client.lock("k")) == 1
+    request.close()
+
+
 # ---- A shared Lock ----
 
 
