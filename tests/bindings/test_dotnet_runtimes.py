@@ -1,4 +1,4 @@
-"""Re-entry on each runtime of .NET, whose private fields pawl reads to see who awaits a task."""
+"""Re-entry on each runtime of .NET, whose private fields pawl reads, and in real frameworks."""
 
 import json
 import os
@@ -94,6 +94,17 @@ def test_runtime_with_a_renamed_field_admits_no_task_and_says_why(on_dotnet_8, t
     for message in failures.values():
         assert "cannot see which task awaits which on .NET 8." in message
         assert "handle.Lend()" in message
+
+
+def test_nested_calls_reenter_through_the_pipelines_of_real_frameworks(pawl_dll, tmp_path):
+    with setup_step.running("building the pipelines of frameworks"):
+        dotnet_sdk.msbuild(
+            "build", HERE / "dotnet_pipelines", f"-p:PawlAssembly={pawl_dll}", artifacts=tmp_path
+        )
+    assert run(dotnet_sdk.find(), dotnet_sdk.assembly("Pipelines", tmp_path)).splitlines() == [
+        f"{framework}: hold count 2, overlap False"
+        for framework in ("MassTransit", "Hangfire", "MediatR", "Polly")
+    ]
 
 
 @pytest.fixture(scope="module")

@@ -38,6 +38,8 @@ static class Forms
             default, default, new ConcurrentExclusiveSchedulerPair().ExclusiveScheduler).Unwrap(),
         ["WhenAll"] = Holding(stock => Task.WhenAll(stock.UpdateAsync(), stock.UpdateLaterAsync())),
         ["WhenAll of blocking tasks"] = Holding(stock => Task.WhenAll(Task.Run(stock.Update), Task.Run(stock.Update))),
+        ["WaitAll"] = Holding(stock => Done(() => Task.WaitAll(stock.UpdateAsync(), stock.UpdateLaterAsync()))),
+        ["WaitAll of blocking tasks"] = Blocking(stock => Task.WaitAll(Task.Run(stock.Update), Task.Run(stock.Update))),
         ["WhenAll in WhenAll"] = Holding(stock => Task.WhenAll(Task.WhenAll(stock.UpdateAsync(), Task.Delay(20)), stock.UpdateAsync())),
         ["WhenAll with the holder's own work"] = Holding(stock => Task.WhenAll(stock.UpdateAsync(), stock.WorkAsync(100))),
         ["started now, awaited later"] = Holding(async stock =>
@@ -45,6 +47,11 @@ static class Forms
             var started = stock.UpdateAsync();
             await stock.WorkAsync(100);
             await started;
+        }),
+        ["started together, awaited one by one"] = Holding(async stock =>
+        {
+            foreach (var started in new[] { stock.UpdateAsync(), stock.UpdateAsync() })
+                await started;
         }),
         ["blocking holder, blocking call"] = Blocking(stock => Array.ForEach([stock, stock], each => each.Update())),
         ["blocking holder, sync over async"] = Blocking(stock =>
@@ -93,6 +100,7 @@ static class Forms
         ["WhenAll with a running sibling"] = Holding(stock => Task.WhenAll(stock.AttemptAsync(), stock.Attempted)),
         ["WhenAll with a running sibling of an outer WhenAll"] = Holding(stock =>
             Task.WhenAll(Task.WhenAll(stock.AttemptAsync(), Task.Delay(1)), stock.Attempted)),
+        ["WaitAll with a running sibling"] = Blocking(stock => Task.WaitAll(stock.AttemptAsync(), stock.Attempted)),
         ["behind WaitAsync"] = Holding(stock => stock.AttemptAsync().WaitAsync(Stock.Long)),
         ["behind WhenAny"] = Holding(stock => Task.WhenAny(stock.AttemptAsync(), Task.Delay(Stock.Long))),
         ["started by a nested holder"] = Holding(Starting(stock => stock.AttemptAsync())),

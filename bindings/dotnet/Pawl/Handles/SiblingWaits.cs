@@ -2,7 +2,7 @@ using System.Runtime.CompilerServices;
 
 namespace Pawl;
 
-/// <summary>Counts the nested acquires that are waiting in the tasks of one <c>Task.WhenAll</c>. Thread-safe.</summary>
+/// <summary>Counts the nested acquires that are waiting in the tasks of one <c>WhenAll</c> or <c>WaitAll</c>. Thread-safe.</summary>
 /// <remarks>
 /// A holder that awaits <c>WhenAll</c> is waiting for each of its tasks, but one of them may be doing the holder's own
 /// work without an acquire. So a task re-enters only while each of the others has ended, or waits to re-enter too.
@@ -16,7 +16,15 @@ internal sealed class SiblingWaits
     private readonly HashSet<object> innerWhenAlls = [];
 
     /// <summary>Counts a waiting acquire in each <c>WhenAll</c> on its way to the holder.</summary>
-    public static void Add(AwaitChain.Fork[] forks) => Count(forks, +1);
+    /// <returns>Whether one of the waiting acquires may now proceed.</returns>
+    public static bool Add(AwaitChain.Fork[] forks)
+    {
+        lock (ByWhenAll)
+        {
+            Count(forks, +1);
+            return AreAllWaiting(forks[0].WhenAll);
+        }
+    }
 
     public static void Remove(AwaitChain.Fork[] forks) => Count(forks, -1);
 

@@ -1,0 +1,106 @@
+// A filter of each framework holds a lock, and the code behind it acquires that lock again. Prints each outcome.
+using System.Threading.Channels;
+using Hangfire;
+using Hangfire.Server;
+using MassTransit;
+using MediatR;
+using Messages;
+using Pawl;
+using Polly;
+
+Stock.Long = TimeSpan.FromSeconds(20);
+using var locks = new LockProvider("memory://");
+var work = new Work(new(locks));
+var builder = Host.CreateEmptyApplicationBuilder(null);
+builder.Services.AddSingleton(work).AddLogging()
+    .AddHangfire(hangfire => hangfire.UseInMemoryStorage().UseFilter(new JobFilter(work.Stock))).AddHangfireServer()
+    .AddMediatR(mediator => mediator.RegisterServicesFromAssemblyContaining<Sell>().AddBehavior<SellBehavior>())
+    .AddMassTransit(bus =>
+    {
+        bus.AddConsumer<SellConsumer>();
+        bus.UsingInMemory((context, transport) =>
+        {
+            transport.UseConsumeFilter<SellFilter>(context);
+            transport.UseMessageRetry(retry => retry.Immediate(1));
+            transport.UseInMemoryOutbox(context);
+            transport.ConfigureEndpoints(context);
+        });
+    })
+    .Configure<MassTransitHostOptions>(options => options.WaitUntilStarted = true);
+using var host = builder.Build();
+await host.StartAsync();
+
+await host.Services.GetRequiredService<IBus>().Publish(new Sell());
+await ReportAsync("MassTransit");
+host.Services.GetRequiredService<IBackgroundJobClient>().Enqueue<Work>(job => job.RunAsync());
+await ReportAsync("Hangfire");
+await host.Services.GetRequiredService<ISender>().Send(new Sell());
+await ReportAsync("MediatR");
+var pipeline = new ResiliencePipelineBuilder().AddRetry(new()).AddTimeout(TimeSpan.FromMinutes(4)).AddCircuitBreaker(new()).Build();
+await locks.RunAsync(work.Stock.Name, ct => pipeline.ExecuteAsync(_ => new(work.RunAsync()), ct).AsTask());
+await ReportAsync("Polly");
+await host.StopAsync();
+
+async Task ReportAsync(string framework) => Console.WriteLine($"{framework}: {await work.Outcomes.Reader.ReadAsync()}");
+
+sealed class Work(Stock stock)
+{
+    public Stock Stock => stock;
+    public Channel<string> Outcomes { get; } = Channel.CreateUnbounded<string>();
+
+    public async Task RunAsync()
+    {
+        try
+        {
+            await stock.UpdateAsync();
+            stock.Update();
+            await Task.WhenAll(stock.UpdateLaterAsync(), Task.Run(stock.Update));
+            await using var nested = await stock.Locks.AcquireAsync(stock.Name, Stock.Long);
+            Outcomes.Writer.TryWrite($"hold count {nested.HoldCount}, overlap {stock.HasOverlapped}");
+        }
+        catch (PawlException error)
+        {
+            Outcomes.Writer.TryWrite(error.Message);
+        }
+    }
+}
+
+sealed class SellFilter(Work work) : IFilter<ConsumeContext<Sell>>
+{
+    public Task Send(ConsumeContext<Sell> context, IPipe<ConsumeContext<Sell>> next) =>
+        work.Stock.Locks.RunAsync(work.Stock.Name, _ => next.Send(context));
+
+    public void Probe(ProbeContext context) => context.CreateFilterScope("lock");
+}
+
+sealed class SellConsumer(Work work) : IConsumer<Sell>
+{
+    public Task Consume(ConsumeContext<Sell> context) => work.RunAsync();
+}
+
+sealed class JobFilter(Stock stock) : IServerFilter
+{
+    public void OnPerforming(PerformingContext context) => context.Items["lock"] = stock.Locks.Acquire(stock.Name);
+
+    public void OnPerformed(PerformedContext context) => ((ILockHandle)context.Items["lock"]).Dispose();
+}
+
+sealed class SellBehavior(Work work) : IPipelineBehavior<Sell, Unit>
+{
+    public Task<Unit> Handle(Sell request, RequestHandlerDelegate<Unit> next, CancellationToken ct) =>
+        work.Stock.Locks.RunAsync(work.Stock.Name, stop => next(stop), cancellationToken: ct);
+}
+
+sealed class SellHandler(Work work) : IRequestHandler<Sell, Unit>
+{
+    public async Task<Unit> Handle(Sell request, CancellationToken ct)
+    {
+        await work.RunAsync();
+        return Unit.Value;
+    }
+}
+
+namespace Messages // MassTransit refuses a message without a namespace
+{
+    public sealed record Sell : IRequest<Unit>;
+}
