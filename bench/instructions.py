@@ -26,6 +26,7 @@ HELD_LOCKS = 256
 RENEWAL_INTERVAL_S = 3.5
 WORKLOADS = {  # name: callers, locks (0: a new name each time), mode, clients (default: 1)
     "Acquire and release": (16, 16, "exclusive"),
+    "The same with one caller": (1, 1, "exclusive"),
     "The same with unique names": (16, 0, "exclusive"),
     "The same with a nested acquire": (16, 16, "nested"),
     "Join and handoff": (8, 1, "exclusive"),
@@ -96,6 +97,19 @@ def per_renewal(server):
         return server.take_count() / (renewals() - before)
 
 
+def measure_eviction(server):
+    """A policy that can evict costs something only when memory is short."""
+    workload = WORKLOADS["Acquire and release"]
+    server("CONFIG", "SET", "maxmemory-policy", "volatile-lru")
+    server("CONFIG", "SET", "maxmemory", "100mb")
+    yield "Acquire and release under volatile-lru", per_grant(server, server.url, *workload)
+    server("SETRANGE", "cache", 80 * 2**20, "x")
+    per_grant(server, server.url, *workload)
+    time.sleep(2)  # until the server's list of held locks is complete
+    yield "The same while memory is short", per_grant(server, server.url, *workload)
+    server("CONFIG", "SET", "maxmemory-policy", "noeviction")
+
+
 def measure(server):
     # Compiling a script costs as much as 30 handoffs, and happens once in a server's life.
     for path in HERE.parent.glob("src/backend/redis/protocol/lua/*.lua"):
@@ -103,6 +117,7 @@ def measure(server):
     for name, workload in WORKLOADS.items():
         yield name, per_grant(server, server.url, *workload)
     yield "Renewal", per_renewal(server)
+    yield from measure_eviction(server)
     server("FLUSHALL")
     url = f"{server.url}&recovery_period=30s"
     subprocess.run(

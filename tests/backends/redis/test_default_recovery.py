@@ -255,6 +255,17 @@ def test_users_with_and_without_info_start_no_waits_for_each_other(actor):
         assert redis_format.last_short_wait(server) == waits
 
 
+def test_user_without_info_does_not_keep_trying_it(actor):
+    with RedisServer(users=[NO_INFO]) as server:
+        holder = actor(server.url + "?username=app&password=secret")
+        holder.hold("a")
+        time.sleep(0.6)  # until the first call-in
+        server("ACL", "LOG", "RESET")
+        assert holder.attempt("other").result == OK
+        time.sleep(1.1)  # two more call-ins
+        assert server("ACL", "LOG") == []
+
+
 def test_user_who_may_not_use_the_marker_can_lock_and_is_told(actor):
     keys = "~k ~{pawl-doctor} ~pawl:[qhxf]:*"
     with RedisServer(users=[f"app on >secret {keys} &* +@all"]) as server:

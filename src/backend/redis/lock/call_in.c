@@ -287,14 +287,19 @@ void pawli_call_in_destroy(struct pawli_redis_store *store)
         pawli_list_remove(store->call_in.claims.next);
 }
 
-void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *claim)
+void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *claim,
+                       struct pawli_hold *hold, const struct pawli_key *key, const char *id,
+                       const struct pawli_grant *grant)
 {
     struct pawli_call_in *call_in = &store->call_in;
 
     /* The gate of a Redlock has no remaining_ns. Its loss costs only fairness. */
-    if (!pawli_redis_has_marker(store) || claim->hold->events->remaining_ns == NULL)
+    if (!pawli_redis_has_marker(store) || hold->events->remaining_ns == NULL)
         return;
     pawli_list_remove(&claim->link);
+    *claim = (struct pawli_claim){
+        .hold = hold, .key = key, .id = id, .token = grant->token, .proven_ns = grant->sent_ns
+    };
     pawli_list_append(&call_in->claims, &claim->link);
     if (!pawli_timer_is_set(&call_in->timer))
         pawli_loop_timer_set(store->loop, &call_in->timer, pawli_after_ns(PAWLI_CALL_IN_MS));

@@ -47,9 +47,11 @@ struct pawli_call_in {
 void pawli_call_in_init(struct pawli_redis_store *store);
 /* Call before the nodes are closed. */
 void pawli_call_in_destroy(struct pawli_redis_store *store);
-/* Starts to call in for a granted hold. The caller has set the members of @claim from `hold` to
- * `proven_ns`. */
-void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *claim);
+/* Fills in @claim, and starts to call in for @hold, which the server has stored under @id. @hold,
+ * @key and @id must stay valid while the claim is in the list. */
+void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *claim,
+                       struct pawli_hold *hold, const struct pawli_key *key, const char *id,
+                       const struct pawli_grant *grant);
 /* Calls in at once, after a reconnect. A client without locks does that too, so that a short wait
  * is over by the time of its next acquire. */
 void pawli_call_in_now(struct pawli_redis_store *store);

@@ -23,7 +23,8 @@ if not status then return refusal end
 
 -- A client with recovery_period restores its locks when it renews them, and claims them only for
 -- the ledger. For the others, noticed is the time of the last possible or proven data loss.
-local ledger_us = status.has_ledger and from_marker(status, redis.pcall('HGET', status.key, 'ledger'))
+local ledger_us = status.has_ledger and
+                  from_marker(status, redis.pcall('HGET', status.key, 'ledger'))
 local asked_us = math.max(tonumber(ledger_us) or 0, status.noticed or 0)
 local age_ms = asked_us == 0 and -1 or math.max(math.floor((now_us - asked_us) / 1000), 0)
 if status.noticed and status.start_us then return {PAWL_OK, now_us, age_ms, CALL_IN_RECLAIM} end
@@ -41,7 +42,8 @@ local outcome = CALL_IN_CLAIM
 for i = 1, n_claims do
   --@import open_record, find_holder, has_hold, save_holder, read_entry, list_lock, mirror_lock
   local lock = KEYS[i]
-  local owner, id, token, mode, ttl_text = struct.unpack(CLAIM_FORMAT, ARGV[i + N_CALL_IN_SHARED_ARGS])
+  local owner, id, token, mode, ttl_text =
+    struct.unpack(CLAIM_FORMAT, ARGV[i + N_CALL_IN_SHARED_ARGS])
   local ttl_ms = ttl_text + 0
   local record, err = open_record(lock, now_us)
   if not record then return {PAWL_ESERVER, now_us, err} end

@@ -50,8 +50,9 @@ end
 -- client's own waiters are collected in context.notifications, and returned in the script's replies
 -- instead of being published.
 --
--- Scripts add has_ledger, from the status of check_recovery. release.lua sets successor_ids, the hold ids that may get the full
--- lease. heartbeat.lua sets n_heartbeat_entries, the number of waiters that the client asks about.
+-- Scripts add has_ledger, from the status of check_recovery. release.lua sets successor_ids, the
+-- hold ids that may get the full lease. heartbeat.lua sets n_heartbeat_entries, the number of
+-- waiters that the client asks about.
 local function new_context(keys, subscriber, max_notifications, min_token, now_us, now_text)
   return {lock = keys[LOCK_KEY], queue = keys[QUEUE_KEY], heartbeats = keys[HEARTBEATS_KEY],
           counter = keys[COUNTER_KEY], subscriber = subscriber,

@@ -38,7 +38,8 @@ local function parse_memory(memory, stats)
     local _, last = string.find(info, name, 1, true)
     return last and string.match(info, '^[%w-]*', last + 1)
   end
-  local policy, limit = value_of(memory, 'maxmemory_policy:'), tonumber(value_of(memory, 'maxmemory:'))
+  local policy = value_of(memory, 'maxmemory_policy:')
+  local limit = tonumber(value_of(memory, 'maxmemory:'))
   local can_evict = policy ~= nil and policy ~= 'noeviction'
   local is_short = can_evict and (limit or 0) > 0 and
                    (tonumber(value_of(memory, 'used_memory:')) or 0) > limit * LEDGER_MEMORY_SHARE
@@ -48,8 +49,8 @@ end
 -- Reads the fields that the top of this file lists. A time in the future is the result of a
 -- backward clock step, and is corrected so that no wait lasts as long as the step.
 local function read_status(key, now_us)
-  local fields = redis.call('HMGET', key, 'short_end', 'short_cause', 'ledger', 'pressure', 'linger',
-                            'cursor', 'evicted')
+  local fields = redis.call('HMGET', key, 'short_end', 'short_cause', 'ledger', 'pressure',
+                            'linger', 'cursor', 'evicted')
   local stored = {short_end = tonumber(fields[1]) or 0, short_cause = tonumber(fields[2]) or 0,
                   ledger = tonumber(fields[3]), pressure = tonumber(fields[4]),
                   cursor = fields[6] or nil, evicted = tonumber(fields[7]) or 0}
@@ -113,8 +114,9 @@ end
 -- Lets scripts skip their checks for CHECK_US. The field is not replicated: a replica that is
 -- promoted behind a proxy would otherwise grant locks before it has noticed the failover.
 local function save_check(status, now_us)
+  local checked = (status.ledger and '-' or '') .. format_integer(now_us)
   pcall(redis.set_repl, redis.REPL_NONE)
-  redis.pcall('HSET', status.key, 'checked', (status.ledger and '-' or '') .. format_integer(now_us))
+  redis.pcall('HSET', status.key, 'checked', checked)
   pcall(redis.set_repl, redis.REPL_ALL)
 end
 
@@ -123,11 +125,12 @@ end
 --
 -- doubt is nil, or says why a client without recovery_period suspects a data loss: see
 -- start_recovery. may_save is false during a recovery period, whose check must not be skipped.
--- is_acquire is false for a request that takes no free lock.
+-- client.counter is set only if the request may take a free lock.
 -- model: short_wait/start
-local function update_status(key, doubt, may_save, is_acquire, now_us)
+local function update_status(key, client, doubt, may_save, now_us)
   local status, stored = read_status(key, now_us)
-  local can_evict, is_short, n_evicted = parse_memory(read_info('memory'), read_info('stats'))
+  local can_evict, is_short, n_evicted = parse_memory(client.has_info and read_info('memory') or '',
+                                                      client.has_info and read_info('stats') or '')
   if doubt then
     --@import start_short_wait
     -- A marker that has vanished from a running, evicting server was evicted. The other locks are
@@ -144,10 +147,12 @@ local function update_status(key, doubt, may_save, is_acquire, now_us)
   status.short_wait = now_us < status.short_end and status.short_cause
   -- An eviction matters until the ledger is complete, so every script must look for one until then.
   -- Before there is a ledger, only acquires save their check: no other request needs the speed.
-  local is_protected = not can_evict or status.has_ledger and now_us >= status.ledger + SHORT_WAIT_MS * 1000
+  local is_protected = not can_evict or
+                       status.has_ledger and now_us >= status.ledger + SHORT_WAIT_MS * 1000
   if status.short_wait then
-    status.refusal = {PAWL_ENOTREADY, now_us, math.ceil((status.short_end - now_us) / 1000), status.short_wait}
-  elseif may_save and (is_protected or is_acquire and not status.has_ledger) then
+    local left_ms = math.ceil((status.short_end - now_us) / 1000)
+    status.refusal = {PAWL_ENOTREADY, now_us, left_ms, status.short_wait}
+  elseif may_save and (is_protected or client.counter and not status.has_ledger) then
     save_check(status, now_us)
   end
   return status
