@@ -25,14 +25,14 @@ public sealed class TroubleshootingTests : IDisposable
             await other.DiagnoseAsync();
         });
         redis.Send("REPLICAOF NO ONE");
-        await Eventually(() => locks.CanEnter("k", Long));
-        var report = await locks.DiagnoseAsync(new() { Production = true });
+        using var unprotected = Connect(redis.Url + "?recovery_period=0");
+        var report = await unprotected.DiagnoseAsync(new() { Production = true });
         Assert.Equal(FindingSeverity.Failure, report.Worst);
         Assert.StartsWith("Failure: ", report.ToString());
         foreach (var text in new[] { "AOF is disabled", "a failover can grant a lock twice", "a held lock may be evicted" })
             Assert.Contains(report.Findings, f => f.Severity == FindingSeverity.Failure && f.Message.Contains(text) && f.Fix != "");
         Assert.Contains(report.Findings, f => f is { Id: "auth", Severity: FindingSeverity.Warning });
-        Assert.DoesNotContain((await locks.DiagnoseAsync()).Findings, f => f.Id == "auth");
+        Assert.DoesNotContain((await unprotected.DiagnoseAsync()).Findings, f => f.Id == "auth");
     }
 
     [Fact]

@@ -164,6 +164,10 @@ class RedisServer(Member):
     def url(self):
         return f"redis+unix://{self.socket}" if self.socket else f"redis://127.0.0.1:{self.port}"
 
+    @property
+    def unprotected_url(self):
+        return self.url + "?recovery_period=0"
+
     def accepts_connections(self):
         self.client().close()
         return True
@@ -185,8 +189,8 @@ class RedisServer(Member):
     def start(self):
         super().start()
         if self.skips_wait:  # only at the first start: a restart must have its usual effect
-            with contextlib.suppress(ReplyError):
-                skip_first_wait(self)
+            with contextlib.suppress(ReplyError), self.client() as client:
+                skip_first_wait(client.command)
         self.skips_wait = False
         if self.cluster:
             if b"cluster_slots_assigned:16384" not in self("CLUSTER", "INFO"):

@@ -58,7 +58,7 @@ def test_safe_server_passes():
     with Redis("--appendonly", "yes", "--appendfsync", "always") as redis:
         found = diagnose(redis, code=0)
         assert levels(found)["aof"] == "ok" and levels(found)["permissions"] == "ok"
-        assert redis("DBSIZE") == 0, redis("KEYS", "*")
+        assert redis("KEYS", "*") == [redis_format.DEFAULT_MARKER.encode()]
         done = pawl(redis, "doctor")
         assert done.code == 0 and "all checks passed" in done.out and "\x1b" not in done.out, done
         assert levels(diagnose(redis, "--read-only", code=0))["permissions"] == "skipped"
@@ -72,17 +72,20 @@ def test_safe_server_passes():
 
 @pytest.mark.redis7
 def test_unsafe_settings_are_reported(redis):
-    assert levels(diagnose(redis, code=2))["aof"] == "fail"
-    assert levels(diagnose(redis))["uptime"] == "info"
-    protected = levels(diagnose(redis.url + "?recovery_period=1s"))
-    assert protected["aof"] == "ok" and "uptime" not in protected, protected
+    unprotected = redis.unprotected_url
+    assert levels(diagnose(unprotected, code=2))["aof"] == "fail"
+    assert levels(diagnose(unprotected))["uptime"] == "info"
+    for url in (redis.url, redis.url + "?recovery_period=1s"):
+        protected = levels(diagnose(url))
+        assert protected["aof"] == "ok" and "uptime" not in protected, protected
     redis("CONFIG", "SET", "appendonly", "yes")
-    assert levels(diagnose(redis, code=1))["appendfsync"] == "warn"
+    assert levels(diagnose(unprotected, code=1))["appendfsync"] == "warn"
     redis("CONFIG", "SET", "appendfsync", "always")
     redis("CONFIG", "SET", "maxmemory", "100mb")
     assert diagnose(redis, code=0)
     redis("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
-    assert levels(diagnose(redis, code=2))["eviction"] == "fail"
+    assert levels(diagnose(redis, code=1))["eviction"] == "warn"
+    assert levels(diagnose(unprotected, code=2))["eviction"] == "fail"
     redis("CONFIG", "SET", "maxmemory-policy", "noeviction")
     redis("CONFIG", "SET", "maxmemory", "1kb")
     assert levels(diagnose(redis, code=2))["memory"] == "fail"
@@ -108,21 +111,24 @@ def test_following_the_advice_makes_a_replicated_server_safe():
     """A managed Redis: one address, a replica, and no AOF."""
     with Redis(tcp=True) as primary, Redis("--replicaof", "127.0.0.1", primary.port):
         await_true(lambda: b"connected_slaves:1" in primary("INFO"), "a replica")
-        found = {f["id"]: f for f in diagnose(primary, "--production", code=2)}
+        unprotected = primary.unprotected_url
+        found = {f["id"]: f for f in diagnose(unprotected, "--production", code=2)}
         for check in ("aof", "recovery"):
             assert found[check]["severity"] == "fail", found
-            assert found[check]["fix"] == "add recovery_period=30s to the address of every client"
+            assert found[check]["fix"] == "remove recovery_period=0 from the address"
         assert "set replica_acks" in found["replica-acks"]["fix"]
+        found = levels(diagnose(primary, "--production"))
+        assert found["aof"] == found["recovery"] == "ok"
         primary("CONFIG", "SET", "appendonly", "yes", "appendfsync", "always")
-        assert levels(diagnose(primary, code=1))["recovery"] == "warn"
-        assert levels(diagnose(primary, "--production", code=2))["recovery"] == "fail"
+        assert levels(diagnose(unprotected, code=1))["recovery"] == "warn"
+        assert levels(diagnose(unprotected, "--production", code=2))["recovery"] == "fail"
         assert levels(diagnose(primary.url + "?recovery_period=30s"))["recovery"] == "ok"
 
 
 def test_promoted_server_needs_a_recovery_period_even_without_replicas():
     with Redis("--appendonly", "yes", "--replicaof", "127.0.0.1", free_port()) as redis:
         redis("REPLICAOF", "NO", "ONE")
-        assert levels(diagnose(redis, "--production", code=2))["recovery"] == "fail"
+        assert levels(diagnose(redis.unprotected_url, "--production", code=2))["recovery"] == "fail"
 
 
 @pytest.mark.redis7

@@ -135,7 +135,7 @@ def test_diagnoses_name_and_connection_problems(redis):
 def test_server_mistakes():
     at_once = ("--repl-diskless-sync-delay", "0")
     with Redis(*at_once, tcp=True) as redis, Redis(*at_once, tcp=True) as replica:
-        expect_output(redis, "Restart")
+        expect_output(redis.unprotected_url, "Restart")
         redis("CONFIG", "SET", "maxmemory", "100mb")
         redis("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
         expect_output(redis, "Eviction")
@@ -145,7 +145,7 @@ def test_server_mistakes():
         replica("REPLICAOF", "NO", "ONE")
         redis("REPLICAOF", "127.0.0.1", replica.port)
         await_true(lambda: b"connected_slaves:1" in replica("INFO", "replication"), "a replica")
-        expect_output(replica, "Failover")
+        expect_output(replica.unprotected_url, "Failover")
 
 
 @pytest.mark.redis7

@@ -402,7 +402,7 @@ def test_embedded_dashboard_shares_its_scans_writes_nothing_and_hides_the_passwo
 def test_page(redis, tmp_path, server):
     (tmp_path / "token").write_text(TOKEN)
     token_options = ["--token-file", tmp_path / "token"] if server is Dashboard else []
-    with server(tmp_path, redis.url, *token_options) as board, chromium() as driver:
+    with server(tmp_path, redis.unprotected_url, *token_options) as board, chromium() as driver:
 
         def find(selector):
             return driver.find_element("css selector", selector)
@@ -457,7 +457,7 @@ def test_health_panel_follows_the_store(redis, tmp_path, server):
     (tmp_path / "token").write_text(TOKEN)
     options = ["--token-file", tmp_path / "token", "--check-interval=1s"]
     options = options if server is Dashboard else []
-    with server(tmp_path, redis.url, *options) as board, chromium() as driver:
+    with server(tmp_path, redis.unprotected_url, *options) as board, chromium() as driver:
 
         def text(selector):
             script = "return document.querySelector(arguments[0])?.textContent ?? ''"

@@ -246,7 +246,7 @@ def test_protocol_page_has_a_section_for_each_script():
     assert scripts == {
         name
         for title in re.findall(r"^### (.+)$", text, re.M)
-        for name in title.lower().split(", ")
+        for name in title.lower().replace("-", "_").split(", ")
     }
 
 
