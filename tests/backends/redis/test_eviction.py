@@ -82,6 +82,38 @@ def test_evicted_lock_stays_busy_until_its_release(cache, actor, has_warning, fl
     await_true(lambda: rival.attempt().result == OK, "a grant after the release", 5)
 
 
+@pytest.mark.parametrize("has_warning", [True, False], ids=["gradual", "sudden"])
+def test_evicted_read_lock_is_free_after_its_last_release(redis, actor, has_warning):
+    redis("CONFIG", "SET", "maxmemory-policy", "volatile-ttl")
+    redis.primaries_in_use = [redis]
+    first, second = actor(redis.url, "shared=1"), actor(redis.url, "shared=1")
+    writer = actor(redis.url)
+    if has_warning:
+        start_ledger(redis, writer)
+    assert first.acquire("a") == second.acquire("b") == OK
+    time.sleep(0.3)  # until the last check is out of date
+    evict(redis)
+    assert writer.attempt().result == BUSY
+    first.release("a")
+    assert writer.attempt().result == BUSY
+    second.release("b")
+    assert writer.attempt().result == OK
+
+
+def test_evicted_lock_does_not_make_a_clean_restart_a_data_loss(redis, actor):
+    redis("CONFIG", "SET", "maxmemory-policy", "volatile-ttl")
+    redis.primaries_in_use = [redis]
+    holder = actor(redis.url)
+    start_ledger(redis, holder)
+    holder.hold("a")
+    evict(redis)
+    redis("SAVE")
+    redis.restart()
+    rival = actor(redis.url)
+    assert rival.attempt("{k}free").result == OK
+    assert rival.attempt().result == BUSY
+
+
 def test_lock_from_before_the_shortage_is_listed_without_stopping_grants(cache, actor):
     holder, rival = actor(cache.url), actor(cache.url)
     assert holder.acquire("a", flags=NO_RENEW) == OK

@@ -196,7 +196,6 @@ static bool add_to_batch(struct pawli_redis_store *store, struct call **batch, s
     struct pawli_claim_item item = { .key = pawli_key_from_name(claim->hold->name),
                                      .owner = strdup(claim->hold->owner),
                                      .token = claim->token,
-                                     .mode = claim->hold->mode,
                                      .ttl_ms = ttl_ms };
 
     if (*batch == NULL)

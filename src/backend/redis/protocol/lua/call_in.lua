@@ -3,8 +3,8 @@
 --
 -- KEYS are the claimed locks, followed by the recovery marker. After the shared arguments, ARGV has
 -- one argument per claim, with these NUL-terminated fields:
---   owner, id, token, mode   those of the hold
---   ttl_ms                   for how much longer the client relies on the lock
+--   owner, id, token   those of the hold
+--   ttl_ms             for how much longer the client relies on the lock
 --
 -- Replies:
 --   {PAWL_OK, now_us, age_ms, CALL_IN_*}
@@ -40,10 +40,10 @@ end
 
 local outcome = CALL_IN_CLAIM
 for i = 1, n_claims do
-  --@import open_record, find_holder, has_hold, save_holder, read_entry, list_lock, mirror_lock
+  --@import open_record, find_holder, has_hold, save_holder, find_eviction, mirror_lock
+  --@import list_evicted_hold
   local lock = KEYS[i]
-  local owner, id, token, mode, ttl_text =
-    struct.unpack(CLAIM_FORMAT, ARGV[i + N_CALL_IN_SHARED_ARGS])
+  local owner, id, token, ttl_text = struct.unpack(CLAIM_FORMAT, ARGV[i + N_CALL_IN_SHARED_ARGS])
   local ttl_ms = ttl_text + 0
   local record, err = open_record(lock, now_us)
   if not record then return {PAWL_ESERVER, now_us, err} end
@@ -52,8 +52,10 @@ for i = 1, n_claims do
   -- At maxmemory, Redis lets a script add data only after it has made another write.
   redis.pcall('HDEL', lock, '')
 
+  -- A lock that the ledger lists as evicted stays busy, and is no evidence of a data loss.
   -- model: short_wait/claim
-  if status.short_wait == RECOVERY_MAYBE_LOST then
+  if status.short_wait == RECOVERY_MAYBE_LOST and
+     not (status.has_ledger and find_eviction(status, lock, now_us)) then
     if not is_stored then
       err = status.start_period()
       return err and {PAWL_ESERVER, now_us, err} or {PAWL_OK, now_us, 0, CALL_IN_RECLAIM}
@@ -71,11 +73,7 @@ for i = 1, n_claims do
   if status.has_ledger and is_stored then
     mirror_lock(status, lock, now_us)
   elseif status.has_ledger and record.size == 0 then
-    -- The key was evicted before the ledger listed it. Its other holds may be listed by now.
-    local listed_ms, listed_field = read_entry(status, lock, now_us)
-    local field = PLAIN_PREFIX .. id
-    local is_only_hold = mode == EXCLUSIVE_MODE and (listed_ms <= 0 or listed_field == field)
-    list_lock(status, lock, math.max(listed_ms, ttl_ms), is_only_hold and field or '', now_us)
+    list_evicted_hold(status, lock, PLAIN_PREFIX .. id, ttl_ms, now_us)
   elseif not is_stored then
     outcome = CALL_IN_LOST
   end

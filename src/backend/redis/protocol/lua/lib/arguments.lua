@@ -51,4 +51,4 @@ local RENEWAL_UP_TO_LEASE = 'sss'
 -- In call_in, three shared arguments are followed by one packed argument for each claim.
 local N_CALL_IN_SHARED_ARGS = 3
 -- owner, id, token, mode, ttl_ms
-local CLAIM_FORMAT = 'sssss'
+local CLAIM_FORMAT = 'ssss'
