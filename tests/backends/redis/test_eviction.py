@@ -225,7 +225,7 @@ def test_busy_message_names_the_eviction_and_a_force_release_ends_it(redis, acto
     holder.hold("a")
     evict(redis)
     assert "evicted" in pawl(redis, "run", "-n", "k", "--", "true").err
-    assert actor(redis.url).query("force", "k")[1] == OK
+    assert actor(redis.url).query("force", "k") == [OK]
     pawl(redis, "run", "-n", "k", "--", "true", code=0)
 
 

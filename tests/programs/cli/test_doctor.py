@@ -169,7 +169,7 @@ def test_production_asks_etcd_for_a_password():
 
 def test_fsync_suspended_during_rewrites_is_a_warning():
     with Redis("--appendonly", "yes", "--no-appendfsync-on-rewrite", "yes") as redis:
-        assert levels(diagnose(redis))["fsync-on-rewrite"] == "warn"
+        assert levels(diagnose(redis.unprotected_url))["fsync-on-rewrite"] == "warn"
 
 
 def test_missing_replicas_are_found_without_config_or_a_write():
@@ -332,11 +332,12 @@ def test_disabled_commands_skip_their_checks():
         for word in ("--rename-command", name, "")
     ]
     with Redis("--appendonly", "yes", "--appendfsync", "always", *refused) as redis:
-        assert levels(diagnose(redis, "--production", code=1))["appendfsync"] == "warn"
-        assert "all checks passed" not in pawl(redis, "doctor").out
-        found = diagnose(redis, code=0)
+        url = redis.unprotected_url
+        assert levels(diagnose(url, "--production", code=1))["appendfsync"] == "warn"
+        assert "all checks passed" not in pawl(url, "doctor").out
+        found = diagnose(url, code=0)
         assert levels(found)["appendfsync"] == levels(found)["slow"] == "skipped", found
-        assert levels(found)["permissions"] == "ok" and redis("DBSIZE") == 0
+        assert levels(found)["permissions"] == "ok" and not redis_format.keys_left(redis)
 
 
 def test_connection_errors_are_reported():

@@ -149,7 +149,8 @@ def test_ls_hides_auxiliary_keys(redis):
         await_true(lambda: redis("EXISTS", "shop:k"), "a holder")
         with started(redis, "--prefix", "shop:", "run", "k", "--", "true"):
             await_true(
-                lambda: len(redis("KEYS", "shop:pawl:*")) == 3, "a counter, a queue, heartbeats"
+                lambda: len(redis("KEYS", "shop:pawl:*")) == 4,
+                "a marker, a counter, a queue, heartbeats",
             )
             assert [row["name"] for row in rows(redis, "--strings")] == ["shop:k"]
 
@@ -403,6 +404,8 @@ def test_every_command_explains_an_unusable_server():
         )
         refused(redis.url.replace("//", "//looker:x@", 1), "'eval' command", DENIED)
         refused(redis.url.replace("//", "//looker:y@", 1), "WRONGPASS", DENIED)
+        # The first acquire after the new replica updates the marker, which Redis allows when full.
+        pawl(redis, "run", "new", "--", "true", code=0)
         redis("CONFIG", "SET", "maxmemory", "1kb")
         refused(redis, "memory", REFUSED, [c for c in EVERY if "new" in c or "verify" in c])
         assert rows(redis)[0]["name"] == "k" and pawl(redis, "show", "k").code == 0

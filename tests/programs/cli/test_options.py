@@ -19,6 +19,7 @@ from clitest import (
     pawl,
     skip_unless_permitted,
 )
+from redis_format import DEFAULT_MARKER
 
 COMMANDS = [
     "run",
@@ -482,7 +483,8 @@ def test_mistyped_password_option_is_not_echoed(top):
 )
 def test_a_mistyped_command_line_locks_and_runs_nothing(redis, line):
     done = pawl(redis, *line.split(), code=USAGE)
-    assert done.err and not done.out and redis("DBSIZE") == 0, done
+    assert done.err and not done.out, done
+    assert redis("KEYS", "*") == [DEFAULT_MARKER.encode()]
 
 
 @pytest.mark.parametrize("command", ["doctor", "ls", "verify"])

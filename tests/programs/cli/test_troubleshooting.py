@@ -53,7 +53,7 @@ def held(redis, *args):
 
 def test_every_cause_is_covered():
     text = read_file(__file__)
-    tried = set(re.findall(r'expect_output\([a-z]+, "([^"]+)"', text))
+    tried = set(re.findall(r'expect_output\([a-z_.]+, "([^"]+)"', text))
     assert set(quotes()) == tried | {"Name collision"} | QUESTIONS
 
 
@@ -173,7 +173,7 @@ def test_redis_shows_what_the_page_quotes(redis):
     with held(redis, "--label", "checkout", "lock:order:1001"):
         fields = [shape(field.decode()) for field in redis("HGETALL", "lock:order:1001")]
     assert sorted(fields) == sorted(map(shape, re.findall(r'^\d\) "(.*)"$', PAGE, re.M)))
-    [counter] = redis("KEYS", "*")
+    [counter] = set(redis("KEYS", "*")) - {redis_format.DEFAULT_MARKER.encode()}
     assert f"> TTL {counter.decode()}\n" in PAGE
     assert 86400 < redis("TTL", counter) <= 90000
 
