@@ -55,12 +55,8 @@ def test_diagnose_returns_the_report_of_the_doctor(client, redis):
     redis("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")
     report = asyncio.run(client.diagnose_async(production=True))
     found = {finding.id: finding for finding in report.findings}
-    assert (report.worst, found["eviction"].severity, found["auth"].severity) == (
-        "fail",
-        "fail",
-        "warn",
-    )
-    assert "noeviction" in found["eviction"].fix and str(report).startswith("fail: ")
+    assert (report.worst, found["eviction"].severity, found["auth"].severity) == ("warn",) * 3
+    assert "noeviction" in found["eviction"].fix and str(report).startswith("warn: ")
     assert "auth" not in {finding.id for finding in client.diagnose().findings}
     redis.kill()
     with pytest.raises(pawl.StoreError):
@@ -70,11 +66,12 @@ def test_diagnose_returns_the_report_of_the_doctor(client, redis):
 @pytest.mark.parametrize(
     "query, denied, wanted",
     [
-        ("", (), {"failover", "evict"}),
+        ("", (), {"evict"}),
+        ("?recovery_period=0", (), {"failover", "evict"}),
         ("?recovery_period=100ms", (), {"evict"}),
         ("?safety_warnings=false", (), set()),
-        ("", ("-role",), {"failover", "evict"}),
-        ("", ("-info",), {"failover"}),
+        ("?recovery_period=0", ("-role",), {"failover", "evict"}),
+        ("?recovery_period=0", ("-info",), {"failover"}),
         ("", ("-role", "-info"), set()),
     ],
 )
