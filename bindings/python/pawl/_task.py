@@ -12,6 +12,7 @@ from types import FrameType
 
 # The modules of Twisted that resume a coroutine or generator as a task of its own.
 _TWISTED_RUNNERS = {"twisted.internet.defer", "twisted.internet.task", "twisted.python.failure"}
+_RESUMABLE = inspect.CO_COROUTINE | inspect.CO_GENERATOR
 
 
 def current_task() -> object:
@@ -45,14 +46,12 @@ def _twisted_task() -> FrameType | None:
     """The frame of the coroutine or generator that Twisted has resumed. It has no task objects."""
     frame = sys._getframe(1)
     while caller := frame.f_back:
-        module = str(caller.f_globals.get("__name__"))
-        if module.startswith(("asyncio.", "trio.")):  # another event loop runs inside the task
-            return None
-        if (
-            module in _TWISTED_RUNNERS
-            and frame.f_code.co_flags & (inspect.CO_COROUTINE | inspect.CO_GENERATOR)
-            and frame.f_code.co_name != "<genexpr>"  # as in gatherResults(f(x) for x in items)
-        ):
-            return frame
+        # A generator expression is no task, even in gatherResults(f(x) for x in items).
+        if frame.f_code.co_flags & _RESUMABLE and frame.f_code.co_name != "<genexpr>":
+            module = str(caller.f_globals.get("__name__"))
+            if module in _TWISTED_RUNNERS:
+                return frame
+            if module.startswith(("asyncio.", "trio.")):  # another event loop runs inside the task
+                return None
         frame = caller
     return None
