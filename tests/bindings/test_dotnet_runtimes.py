@@ -78,7 +78,8 @@ def test_forms_in_a_trimmed_program(pawl_dll, tmp_path, version):
 
 def test_forms_under_native_aot(pawl_dll, tmp_path):
     runtime, failures = check_forms(publish(pawl_dll, tmp_path, "net10.0", "PublishAot=true"))
-    assert "handle.Lend()" in failures.pop("in an async iterator")
+    for form in ("in an async iterator", "ToBlockingEnumerable of an async iterator"):
+        assert "handle.Lend()" in failures.pop(form)
     assert (runtime, failures) == (".NET 10, IL", NEED_STATE_MACHINES)
 
 
@@ -103,7 +104,7 @@ def test_nested_calls_reenter_through_the_pipelines_of_real_frameworks(pawl_dll,
         )
     assert run(dotnet_sdk.find(), dotnet_sdk.assembly("Pipelines", tmp_path)).splitlines() == [
         f"{framework}: hold count 2, overlap False"
-        for framework in ("MassTransit", "Hangfire", "MediatR", "Polly")
+        for framework in ("MassTransit", "Hangfire", "MediatR", "Polly", "AsyncEx")
     ]
 
 

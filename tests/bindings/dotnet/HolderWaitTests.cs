@@ -87,6 +87,19 @@ public sealed class HolderWaitTests : IDisposable
     }
 
     [Fact]
+    public async Task TheTimeoutOfATaskOfWhenAllStartsAgainWhileItsSiblingsProgress()
+    {
+        await using var holder = await locks.AcquireAsync("k");
+        var entered = await Task.WhenAll(Enumerable.Range(0, 40).Select(async _ =>
+        {
+            var hasEntered = await locks.CanEnter("k", Seconds(3));
+            await Task.Delay(100);
+            return hasEntered;
+        }));
+        Assert.DoesNotContain(false, entered);
+    }
+
+    [Fact]
     public async Task ATaskThatWaitsBehindABorrowerDoesNotEnterAfterTheLoan()
     {
         await using var holder = await locks.AcquireAsync("k");

@@ -39,6 +39,9 @@ await ReportAsync("MediatR");
 var pipeline = new ResiliencePipelineBuilder().AddRetry(new()).AddTimeout(TimeSpan.FromMinutes(4)).AddCircuitBreaker(new()).Build();
 await locks.RunAsync(work.Stock.Name, ct => pipeline.ExecuteAsync(_ => new(work.RunAsync()), ct).AsTask());
 await ReportAsync("Polly");
+await using (await locks.AcquireAsync(work.Stock.Name))
+    Nito.AsyncEx.AsyncContext.Run(work.RunAsync);
+await ReportAsync("AsyncEx");
 await host.StopAsync();
 
 async Task ReportAsync(string framework) => Console.WriteLine($"{framework}: {await work.Outcomes.Reader.ReadAsync()}");

@@ -40,6 +40,20 @@ static class Forms
         ["WhenAll of blocking tasks"] = Holding(stock => Task.WhenAll(Task.Run(stock.Update), Task.Run(stock.Update))),
         ["WaitAll"] = Holding(stock => Done(() => Task.WaitAll(stock.UpdateAsync(), stock.UpdateLaterAsync()))),
         ["WaitAll of blocking tasks"] = Blocking(stock => Task.WaitAll(Task.Run(stock.Update), Task.Run(stock.Update))),
+        ["WhenAll of one task twice"] = Holding(Twice(stock => Task.WhenAll(Enumerable.Repeat(stock.UpdateLaterAsync(), 2)))),
+        ["WhenAll whose task awaits its sibling"] = Holding(stock =>
+        {
+            var first = stock.UpdateAsync();
+            return Task.WhenAll(first, UpdateAfterAsync(stock, first));
+        }),
+        ["WhenAll whose tasks first acquire another lock"] = Holding(stock =>
+            Task.WhenAll(Enumerable.Range(0, 2).Select(_ => stock.Locks.RunAsync($"{stock.Name}:2", _ => stock.UpdateAsync(), Stock.Long)))),
+        ["ToBlockingEnumerable of an async iterator"] = Holding(stock => Done(() => _ = UpdateEachAsync(stock).ToBlockingEnumerable().Count())),
+        ["blocking holder, sync over async in an inlined task"] = Blocking(stock =>
+        {
+            for (var i = 0; i < 2; i++)
+                Task.Factory.StartNew(() => Task.Run(() => Task.Run(() => stock.UpdateAsync().Wait()).Wait()).Wait(), TaskCreationOptions.LongRunning).Wait(Stock.Long);
+        }),
         ["WhenAll in WhenAll"] = Holding(stock => Task.WhenAll(Task.WhenAll(stock.UpdateAsync(), Task.Delay(20)), stock.UpdateAsync())),
         ["WhenAll with the holder's own work"] = Holding(stock => Task.WhenAll(stock.UpdateAsync(), stock.WorkAsync(100))),
         ["started now, awaited later"] = Holding(async stock =>
@@ -116,6 +130,16 @@ static class Forms
             await stock.AttemptAsync().WaitAsync(Stock.Long);
         },
         ["blocking holder, async call"] = Blocking(stock => WorkBeside(stock, stock.AttemptAsync())),
+        ["blocking holder that has run a callback of another flow"] = stock =>
+        {
+            using var source = new CancellationTokenSource();
+            source.Token.Register(() => { });
+            return Blocking(_ =>
+            {
+                source.Cancel();
+                WorkBeside(stock, Task.Run(stock.AttemptAsync));
+            })(stock);
+        },
         ["blocking holder, Task.Run"] = Blocking(stock => WorkBeside(stock, Task.Run(stock.Attempt))),
         ["blocking holder, sync over async in Task.Run"] = Blocking(stock => WorkBeside(stock, Task.Run(stock.AttemptOverAsync))),
     };
@@ -196,6 +220,12 @@ static class Forms
     {
         await stock.Suspended;
         action();
+    }
+
+    private static async Task UpdateAfterAsync(Stock stock, Task first)
+    {
+        await first;
+        await stock.UpdateAsync();
     }
 
     private static async Task DescendAsync(Stock stock, int depth)

@@ -20,16 +20,21 @@ internal sealed class CallStack
     /// True inside an async method, and inside a task that <c>Task.Wait</c> runs on the waiting thread. In both cases,
     /// no continuation leads from the acquire to the code that waits for it.
     /// </summary>
-    public bool HidesWaiter => Array.Exists(frames, frame => frame.GetMethod() is { DeclaringType: { } type } method
+    public bool HidesWaiter => IsInAsyncMethod || IsInInlinedTask;
+
+    /// <summary>True inside a task that <c>Task.Wait</c> runs on the waiting thread.</summary>
+    public bool IsInInlinedTask => Array.Exists(frames, frame => (frame.GetMethod()?.Name ?? frame.ToString()).Contains("TryExecuteTaskInline"));
+
+    private bool IsInAsyncMethod => Array.Exists(frames, frame => frame.GetMethod() is { DeclaringType: { } type } method
         ? type.Assembly != typeof(CallStack).Assembly && (type.IsAssignableTo(typeof(IAsyncStateMachine))
-            || method.MethodImplementationFlags.HasFlag(RuntimeAsync) || method.Name == "TryExecuteTaskInline")
-        : HidesWaiterByName(frame.ToString()));
+            || method.MethodImplementationFlags.HasFlag(RuntimeAsync))
+        : IsNameOfAsyncMethod(frame.ToString()));
 
     /// <summary>Returns whether the async method with this state machine is on the stack.</summary>
     public bool Contains(Type stateMachine) =>
         Array.Exists(frames, frame => frame.GetMethod()?.DeclaringType?.HasSameMetadataDefinitionAs(stateMachine) == true);
 
     // Native AOT knows only the names of most methods.
-    private static bool HidesWaiterByName(string method) => !method.StartsWith("Pawl.", StringComparison.Ordinal)
-        && ((method.Contains(">d") && method.Contains(".MoveNext")) || method.Contains(".TryExecuteTaskInline"));
+    private static bool IsNameOfAsyncMethod(string method) => !method.StartsWith("Pawl.", StringComparison.Ordinal)
+        && method.Contains(">d") && method.Contains(".MoveNext");
 }
