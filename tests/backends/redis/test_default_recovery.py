@@ -49,6 +49,21 @@ def test_lost_lock_is_restored(redis, actor, event, flags):
     assert_restored(redis, holder, rival, holder.got("a").token)
 
 
+def test_server_that_hangs_during_the_short_wait_still_hears_the_holder(redis, actor):
+    holder, rival = actor(redis.url), actor(redis.url)
+    token = holder.hold("a").token
+    assert rival.attempt("earlier", hold=0).result == OK
+    rival.wait("rel")
+    redis("FLUSHALL")
+    rival.acq("first", wait=0)
+    await_true(lambda: redis_format.last_short_wait(redis), "the short wait")
+    redis.pause()
+    time.sleep(SHORT_WAIT_S + 0.3)
+    redis.resume()
+    assert rival.got("first").result != OK
+    assert_restored(redis, holder, rival, token)
+
+
 def test_lock_at_the_lost_end_of_the_aof_is_restored(actor):
     with RedisServer("--appendfsync", "always", appendonly=True) as server:
         holder, rival = actor(server.url), actor(server.url)
@@ -134,7 +149,7 @@ def test_running_client_waits_for_nothing_after_an_idle_restart(redis, actor):
     redis.restart()
     await_true(lambda: redis("EXISTS", redis_format.DEFAULT_MARKER), "the call-in")
     time.sleep(SHORT_WAIT_S)
-    assert client.attempt().took < SHORT_WAIT_S - 0.5
+    assert client.attempt().took < 0.9
 
 
 def test_events_that_lose_nothing_start_no_wait(tmp_path, actor):

@@ -121,6 +121,9 @@ static void on_timer(struct pawli_timer *timer)
 
     pawli_replacement_probe_stop(&call_in->probe);
     call_in->awaits_reply = !pawli_list_empty(&call_in->claims);
+    if (!call_in->awaits_reply && call_in->is_in_wait)
+        pawli_call_in_now(store);
+    call_in->is_in_wait = false;
     if (!call_in->awaits_reply)
         return;
     if (store->recovery.is_default)
@@ -128,6 +131,12 @@ static void on_timer(struct pawli_timer *timer)
                                is_unanswered);
     call_in_at_each_node(store);
     pawli_loop_timer_set(store->loop, timer, pawli_after_ns(PAWLI_CALL_IN_MS));
+}
+
+static void start_timer(struct pawli_redis_store *store)
+{
+    if (!pawli_timer_is_set(&store->call_in.timer))
+        pawli_loop_timer_set(store->loop, &store->call_in.timer, pawli_after_ns(PAWLI_CALL_IN_MS));
 }
 
 /* Counts replies to claims or reclaims. After the last one, continues with those that had to wait.
@@ -254,6 +263,12 @@ static void on_reply(struct pawli_request *req)
     if (reply->code == 0 || reply->server_error != NULL)
         store->call_in.awaits_reply = false;
     if (reply->code == 0 && !store->closing) {
+        /* The server would prolong a short wait in which it hears from nobody. */
+        if (store->recovery.is_default && reply->asked_age_ms >= 0 &&
+            reply->asked_age_ms < PAWLI_SHORT_WAIT_MS) {
+            store->call_in.is_in_wait = true;
+            start_timer(store);
+        }
         if (reply->call_in == PAWLI_CALL_IN_LOST)
             store->env->revalidate(store->env->arg, NULL, 0);
         if (reply->asked_age_ms >= 0 && (req->call_in.n == 0 || must_reclaim))
@@ -300,8 +315,7 @@ void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *clai
         .hold = hold, .key = key, .id = id, .token = grant->token, .proven_ns = grant->sent_ns
     };
     pawli_list_append(&call_in->claims, &claim->link);
-    if (!pawli_timer_is_set(&call_in->timer))
-        pawli_loop_timer_set(store->loop, &call_in->timer, pawli_after_ns(PAWLI_CALL_IN_MS));
+    start_timer(store);
 }
 
 void pawli_call_in_now(struct pawli_redis_store *store)

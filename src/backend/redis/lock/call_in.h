@@ -41,6 +41,7 @@ struct pawli_call_in {
     bool has_more;     /* the limit on pending claims has kept some from being sent */
     bool has_failed;   /* a claim may not have arrived, so all must be sent again */
     bool awaits_reply; /* the server has not replied since the last call-in */
+    bool is_in_wait;   /* a short wait may be running, so call in even without claims */
     struct pawli_replacement_probe probe;
 };
 

@@ -9,6 +9,7 @@
 -- The state is in these fields of the recovery marker, in a cluster only of its first copy. Times
 -- are in microseconds.
 --   short_end, short_cause  the end and the cause of the last short wait
+--   short_seen   when a script last ran in that wait; absent if it cannot be prolonged any more
 --   ledger    when the ledger was started; absent if there is none
 --   pressure  when memory was last short
 --   linger    the longest lease in the ledger, in ms, if that exceeds LEDGER_LINGER_MS
@@ -24,6 +25,10 @@ local CHECK_US = 200000
 -- lock looks free until the next check. So a client that has just found a lock held accepts only a
 -- check of this age.
 local FRESH_CHECK_US = 5000
+-- During a short wait, some client sends a script every CALL_IN_MS. After a longer silence than
+-- this, the server may have hung, and the wait lasts for MAKE_UP_US more.
+local MAX_SILENCE_US = 750000
+local MAKE_UP_US = 1000000
 -- The ledger starts when this share of maxmemory is in use, so that it is normally complete before
 -- the first eviction. It ends when memory has not been short for LEDGER_LINGER_MS.
 local LEDGER_MEMORY_SHARE = 0.75
@@ -50,10 +55,11 @@ end
 -- backward clock step, and is corrected so that no wait lasts as long as the step.
 local function read_status(key, now_us)
   local fields = redis.call('HMGET', key, 'short_end', 'short_cause', 'ledger', 'pressure',
-                            'linger', 'cursor', 'evicted')
+                            'linger', 'cursor', 'evicted', 'short_seen')
   local stored = {short_end = tonumber(fields[1]) or 0, short_cause = tonumber(fields[2]) or 0,
                   ledger = tonumber(fields[3]), pressure = tonumber(fields[4]),
-                  cursor = fields[6] or nil, evicted = tonumber(fields[7]) or 0}
+                  cursor = fields[6] or nil, evicted = tonumber(fields[7]) or 0,
+                  short_seen = tonumber(fields[8])}
   local status = {key = key, linger_ms = tonumber(fields[5]) or LEDGER_LINGER_MS}
   for field, value in pairs(stored) do status[field] = value end
   if status.short_end > now_us + SHORT_WAIT_MS * 1000 + MAX_LATENCY_US then
@@ -66,7 +72,20 @@ end
 -- Makes a short wait last until end_us. A suspected data loss stays the cause while its wait runs.
 local function start_short_wait(status, cause, end_us, now_us)
   if status.short_end <= now_us or cause == RECOVERY_MAYBE_LOST then status.short_cause = cause end
-  status.short_end = math.max(status.short_end, end_us)
+  if end_us > status.short_end then status.short_end, status.short_seen = end_us, now_us end
+end
+
+-- Holders cannot call in while the server hangs, so a wait that it has slept through starts again.
+-- That happens only once, because a client on a very slow network would otherwise never get a lock.
+local function continue_short_wait(status, now_us)
+  if math.min(now_us, status.short_end) - status.short_seen > MAX_SILENCE_US then
+    status.short_end = math.max(status.short_end, now_us + MAKE_UP_US)
+  elseif now_us < status.short_end then
+    status.short_seen = now_us
+    return
+  end
+  status.short_seen = nil
+  redis.pcall('HDEL', status.key, 'short_seen')
 end
 
 -- Starts, maintains or ends the ledger in status. If keys were evicted before the holders have had
@@ -95,7 +114,8 @@ end
 -- Writes the fields of status that differ from stored. Returns the server's error, if any.
 local function save_status(status, stored)
   local fields = {}
-  for _, field in ipairs({'short_end', 'short_cause', 'ledger', 'pressure', 'cursor', 'evicted'}) do
+  for _, field in ipairs({'short_end', 'short_cause', 'short_seen', 'ledger', 'pressure', 'cursor',
+                          'evicted'}) do
     local value = status[field]
     if value and value ~= stored[field] then
       table.insert(fields, field)
@@ -131,6 +151,10 @@ local function update_status(key, client, doubt, may_save, now_us)
   local status, stored = read_status(key, now_us)
   local can_evict, is_short, n_evicted = parse_memory(client.has_info and read_info('memory') or '',
                                                       client.has_info and read_info('stats') or '')
+  if status.short_seen then
+    --@import continue_short_wait
+    continue_short_wait(status, now_us)
+  end
   if doubt then
     --@import start_short_wait
     -- A marker that has vanished from a running, evicting server was evicted. The other locks are
