@@ -26,7 +26,7 @@ def test_only_the_holding_task_of_trio_reenters(client, can_enter):
     results = {}
 
     async def record(name, **options):
-        await trio.sleep(0)
+        await trio.lowlevel.checkpoint()
         results[name] = can_enter(**options)
 
     async def main():
