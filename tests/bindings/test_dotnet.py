@@ -732,7 +732,7 @@ def test_browser_pays_once_if_only_the_release_finds_the_loss(start_frameworks_a
         page.get(f"http://127.0.0.1:{service.port}/form/pay")  # opens the connection
         page.execute_script("setTimeout(() => document.forms[0].submit())")
         await_true(lambda: n_logged("payment began", service), "the payment")
-        redis("FLUSHDB")
+        redis("DEL", *redis("KEYS", "lock:*"))
         reply(curl(service.port, "/finish"))
         await_true(lambda: n_logged("GET /paid responded 200", service), "the redirect")
     await_true(lambda: n_logged("was lost", service), "the log entry")

@@ -243,7 +243,7 @@ def test_asgi_loss_after_the_response_does_not_reach_the_server(client, redis, c
         async with client.lock("k", lease=180):
             await send({"type": "http.response.start", "status": 204})
             await send({"type": "http.response.body"})
-            redis("FLUSHALL")
+            redis("DEL", *redis("KEYS", "*k"))
 
     assert get_statuses(ErrorMiddleware(app), ["/"]) == [204]
     assert "any commit stands" in caplog.text and client.stats().lost_taken == 1

@@ -384,6 +384,7 @@ def test_both_servers_send_the_same_data(redis, tmp_path):
 def test_embedded_dashboard_shares_its_scans_writes_nothing_and_hides_the_password(redis, tmp_path):
     redis("ACL", "SETUSER", "viewer", "on", ">hunter2", *acl_words("~*", "&*"), "+@all")
     url = redis.url.replace("://", "://viewer:hunter2@")
+    redis("SAVE")  # sets the count of changes to 0
     with EmbeddedDashboard(tmp_path, url) as board, ThreadPoolExecutor(20) as pool:
         started = time.monotonic()
         replies = list(pool.map(board.api, ["locks", "doctor"] * 100))
