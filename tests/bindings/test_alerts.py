@@ -52,7 +52,7 @@ def deployment(tmp_path):
 
 def test_healthy_system_fires_nothing(deployment, redis):
     apps = [deployment.start_app(redis, "--PaymentMs=10000") for _ in range(2)]
-    deployment.start_dashboard(redis)
+    deployment.start_dashboard(redis.unprotected_url)  # fails a check that must fire no alert
     deployment.start_prometheus()
     deployment.await_result('pawl_store_check_failed{check="aof"}')
     assert set(statuses([submit(apps[0]) for _ in range(20)])) == {200, 409}

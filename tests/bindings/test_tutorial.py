@@ -161,6 +161,7 @@ def test_steps_print_what_the_page_shows(feed, redis, terminal, tmp_path):
     await_true(lambda: begins_as_shown(terminal(command).finish(), shown), shown, DEADLINE_S)
     terminal(next(commands)).finish()
     assert holder.finish().endswith(next(outputs))
-    assert begins_as_shown(terminal(next(commands)).finish().splitlines()[-1], next(outputs))
+    report = terminal(next(commands)).finish().splitlines(keepends=True)
+    assert begins_as_shown(report[-1], next(outputs))
 
     assert not [*commands, *sources, *outputs]

@@ -61,11 +61,11 @@ def test_run_folder_may_have_any_name(name, tmp_path):
         submit(port, "1001")
 
 
-def test_dashboard_finds_the_default_store_durable(tmp_path):
+def test_dashboard_finds_the_default_store_safe(tmp_path):
     with running(tmp_path) as port:
         await_true(lambda: fetch(port + 4, "/api/doctor")[0] == 200, "the diagnosis")
-        assert "appendfsync always" in str(report := fetch(port + 4, "/api/doctor")[1])
-        assert "a power failure" not in str(report)
+        assert "locks stay exclusive" in str(report := fetch(port + 4, "/api/doctor")[1])
+        assert '"severity":"fail"' not in str(report)
 
 
 def test_second_run_is_refused(tmp_path):
