@@ -37,7 +37,8 @@ def assert_restored(server, holder, rival, token):
 @pytest.mark.parametrize("event", ["restart", "snapshot", "FLUSHALL", "FLUSHDB"])
 def test_lost_lock_is_restored(redis, actor, event, flags):
     holder, rival = actor(redis.url), actor(redis.url)
-    assert rival.attempt("earlier").result == OK
+    assert rival.attempt("earlier", hold=0).result == OK
+    rival.wait("rel")
     if event == "snapshot":
         redis("SAVE")
     granted = holder.acquire("a", lease=120000, flags=flags)
@@ -214,6 +215,32 @@ def test_promoted_replica_does_not_inherit_the_last_check(tmp_path, actor):
         assert not redis_format.has_recent_check(new)
 
 
+def test_claim_that_arrives_in_a_running_recovery_is_followed_by_a_reclaim(redis, actor):
+    replies_pass = threading.Event()
+
+    class Held(Proxy):
+        def change(self, _number, to_server, data):
+            if not to_server:
+                replies_pass.wait()
+            return data
+
+    with Held(redis.socket) as network, Proxy(redis.socket) as other_network:
+        replies_pass.set()
+        holder, other = actor(network.url), actor(other_network.url)
+        other.hold("b", "other")
+        assert holder.acquire("a", lease=120000, flags=NO_RENEW) == OK
+        time.sleep(1.2)  # until both have loaded the call-in script
+        other_network.silent = True
+        replies_pass.clear()
+        redis("FLUSHALL")
+        await_true(lambda: redis_format.last_short_wait(redis), "the holder's call-in")
+        other_network.silent = False
+        await_true(lambda: redis_format.holders(redis, "other"), "the other holder's reclaim")
+        time.sleep(0.1)  # so that the claim is clearly younger than the recovery
+        replies_pass.set()
+        await_true(lambda: redis_format.holders(redis, "k"), "the restored lock", 5)
+
+
 def test_holder_on_a_slow_network_is_heard_in_time(actor):
     class Slow(Proxy):
         delay_s = 0
@@ -249,7 +276,8 @@ def test_user_without_info_is_protected(actor, event):
     with RedisServer(users=[NO_INFO]) as server:
         url = server.url + "?username=app&password=secret"
         holder, rival = actor(url), actor(url)
-        assert rival.attempt("earlier").result == OK
+        assert rival.attempt("earlier", hold=0).result == OK
+        rival.wait("rel")
         server("SAVE")
         token = holder.hold("a").token
         if event == "snapshot":

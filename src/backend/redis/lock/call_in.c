@@ -275,8 +275,9 @@ static void on_reply(struct pawli_request *req)
             send_claims(store, node_of(store, call->key),
                         pawli_boot_ns() - reply->asked_age_ms * PAWLI_NS_PER_MS, must_reclaim);
     }
+    /* Claims that meet a running recovery period prove nothing, although they are younger. */
     if (req->call_in.n > 0)
-        finish_pending(store, req->call_in.n, reply->code != 0);
+        finish_pending(store, req->call_in.n, reply->code != 0 || must_reclaim);
     for (size_t i = 0; i < req->call_in.n; i++) {
         free(call->items[i].key);
         free(call->items[i].owner);
