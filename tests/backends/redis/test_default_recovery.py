@@ -2,6 +2,7 @@
 
 import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -248,10 +249,14 @@ def test_holder_on_a_slow_network_is_heard_in_time(actor):
         def change(self, number, to_server, data):
             if to_server or not self.delay_s:
                 return data
-            threading.Timer(self.delay_s, self.pairs[number][0].sendall, [data]).start()
+            in_order.submit(send_at, time.monotonic() + self.delay_s, self.pairs[number][0], data)
             return b""
 
-    with RedisServer() as server, Slow(server.socket) as network:
+    def send_at(due, client, data):
+        time.sleep(max(due - time.monotonic(), 0))
+        client.sendall(data)
+
+    with ThreadPoolExecutor(1) as in_order, RedisServer() as server, Slow(server.socket) as network:
         holder, rival = actor(network.url), actor(server.url)
         token = holder.hold("a").token
         await_true(lambda: server.calls("eval") + server.calls("evalsha") > 12, "some call-ins")
