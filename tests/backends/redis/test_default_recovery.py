@@ -324,7 +324,8 @@ def test_user_who_may_not_use_the_marker_can_lock_and_is_told(actor):
 
 def test_default_client_obeys_the_recovery_period_of_others(redis, actor):
     rival = actor(redis.url)
-    assert rival.attempt("earlier").result == OK
+    assert rival.attempt("earlier", hold=0).result == OK
+    rival.wait("rel")
     protected = redis.url + "?recovery_period=30s"
     pawl(protected, "init", "--force", code=0)
     actor(protected).hold("a")
