@@ -238,6 +238,10 @@ struct pawli_ordered_transport {
     /* Optional. Returns how many bytes an entry of this lock counts toward the client's limit,
      * PAWLI_SESSION_BYTES_MAX. */
     size_t (*entry_bytes)(struct pawli_ordered_store *store, const struct pawli_name *name);
+    /* Optional. Called with true before this client first acquires a lock, and with false once it
+     * no longer holds, awaits or releases that lock. */
+    void (*set_in_use)(struct pawli_ordered_store *store, const struct pawli_name *name,
+                       bool is_in_use);
 };
 
 /* The recipe's state for one client. A transport's own state begins with this struct. */

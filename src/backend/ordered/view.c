@@ -441,6 +441,8 @@ struct pawli_view *pawli_view_find_or_add(struct pawli_ordered_store *store,
     pawli_list_init(&view->contenders);
     pawli_list_init(&view->waiters);
     pawli_list_init(&view->watches);
+    if (store->transport->set_in_use != NULL)
+        store->transport->set_in_use(store, view->name, true);
     return view;
 }
 
@@ -465,6 +467,8 @@ void pawli_view_free_if_unused(struct pawli_view *view)
     if (!view->store->closing)
         pawli_map_remove(&view->store->views, &view->node);
     pawli_view_clear(view);
+    if (view->store->transport->set_in_use != NULL)
+        view->store->transport->set_in_use(view->store, view->name, false);
     pawli_name_unref(view->name);
     free(view);
 }
