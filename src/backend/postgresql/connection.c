@@ -19,6 +19,7 @@
 #include "backend/credentials.h"
 #include "backend/postgresql/address.h"
 #include "backend/postgresql/errors.h"
+#include "backend/postgresql/keywords.h"
 #include "backend/postgresql/libpq_tls.h"
 #include "backend/postgresql/sql.h"
 #include "backend/postgresql/stalled.h"
@@ -651,27 +652,6 @@ static void on_timer(struct pawli_timer *timer)
     disconnect(c, PAWL_EINDETERMINATE, timeout_reason(c));
 }
 
-/* Fails if the installed libpq is too old for one of the address's settings. Without this check,
- * the client would open successfully and then fail at every login. */
-static int check_keywords(const struct pawli_pg_address *address)
-{
-    PQconninfoOption *known = PQconninfoParse("", NULL);
-    int rc = known != NULL ? 0 : PAWL_ENOMEM;
-
-    for (size_t i = 0; rc == 0 && i < address->n_keywords; i++) {
-        const PQconninfoOption *option = known;
-
-        while (option->keyword != NULL && strcmp(option->keyword, address->keywords[i]) != 0)
-            option++;
-        if (option->keyword == NULL)
-            rc = pawli_url_error(
-                "libpq %d does not support %s; upgrade libpq, or remove the setting from the address and the environment",
-                PQlibVersion() / 10000, address->keywords[i]);
-    }
-    PQconninfoFree(known);
-    return rc;
-}
-
 int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *url,
                              const struct pawli_store_env *env,
                              const struct pawli_pg_events *events, int64_t fallback_ms)
@@ -686,7 +666,7 @@ int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *ur
     pawli_list_init(&c->stalled);
     rc = pawli_pg_address_init(&c->address, url, opts);
     if (rc == 0)
-        rc = check_keywords(&c->address);
+        rc = pawli_pg_keywords_check(&c->address);
     if (rc < 0)
         return rc;
     c->prefers_tls = url->tls && !pawli_url_is_local(url);
