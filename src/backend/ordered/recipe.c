@@ -57,6 +57,7 @@
 #include "util/random.h"
 #include "util/timers.h"
 
+#define UNKNOWN_PROCESS "- 0" /* holder info without a host and a PID */
 /* A new acquire is sent only while fewer than this many requests are in flight. Renewals and
  * releases are always sent at once, so an overload puts at most this many acquires ahead of them.
  * Renewals do not count toward the limit: thousands can be due together, and would block all
@@ -203,6 +204,7 @@ struct contender {
     /* The latest deadline that the owner may have been given for this lock, in any process. While
      * the entry has holds, no write may make it expire earlier. */
     int64_t promised_ns;
+    bool replaced_fixed; /* the entry named the process of a fixed lease before it named this one */
 
     /* Registers the entry with the view, which reports when the entry reaches the front. */
     struct pawli_waiter waiter;
@@ -1091,6 +1093,35 @@ static void choose_id(struct contender *c, const struct pawli_hold *hold)
                        hold->id + PAWLI_VIEW_TAG_LEN, owner_hash);
 }
 
+/* An entry names only one of its owner's processes to operators. If that one does not renew the
+ * lock and the hold `h` does, names this process instead. */
+static void name_renewer(struct contender *c, const struct hold *h, struct pawli_record *record)
+{
+    const char *last_word = strrchr(record->process, ' ');
+    bool is_fixed = last_word != NULL && strcmp(last_word + 1, PAWLI_FIXED_LEASE) == 0;
+
+    if ((h->base.flags & PAWL_NO_RENEW) != 0 || is_leaving(h) ||
+        (!is_fixed && strcmp(record->process, UNKNOWN_PROCESS) != 0))
+        return;
+    c->replaced_fixed = is_fixed;
+    (void)snprintf(record->process, sizeof record->process, "%s", c->store->env->holder_info);
+}
+
+/* Takes this process out of an entry that other processes keep after `dropped` is released. The
+ * lock would otherwise look like that of a crashed holder. */
+static void unname_renewer(const struct contender *c, const struct hold *dropped,
+                           struct pawli_record *record)
+{
+    const struct pawli_store_env *env = c->store->env;
+
+    FOR_EACH_HOLD (h, c)
+        if (h != dropped && pawli_record_has_hold(record, h->base.id))
+            return;
+    if (record->n_holds > 1 && strcmp(record->process, env->holder_info) == 0)
+        (void)snprintf(record->process, sizeof record->process, "%s",
+                       c->replaced_fixed ? env->fixed_holder_info : UNKNOWN_PROCESS);
+}
+
 static void send_add_hold(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
@@ -1107,7 +1138,9 @@ static void send_add_hold(struct contender *c, struct hold *h)
         memcpy(record.owner, c->owner, sizeof record.owner);
         (void)snprintf(record.process, sizeof record.process, "%s",
                        pawli_holder_info(c->store->env, &h->base));
+        c->replaced_fixed = false;
     }
+    name_renewer(c, h, &record);
     if (c->state != HOLDING || alone)
         record_grant_time(h, &record);
     set_record_lease(c, &record, h->base.lease_ms);
@@ -1135,6 +1168,7 @@ static void send_drop_hold(struct contender *c, struct hold *h)
         send_without_value(c, DROP_HOLD, PAWLI_ORDERED_REMOVE);
         return;
     }
+    unname_renewer(c, h, &record);
     c->attempt.value = pawli_record_format(&record, h->base.id, NULL);
     submit(c, DROP_HOLD, PAWLI_ORDERED_UPDATE, last ? min_hold_ms : 0);
 }
@@ -1153,8 +1187,10 @@ static bool send_renewal(struct contender *c)
         } else if (record.revoked) {
             renewal->done(renewal, PAWL_ELOST_REVOKED, 0, 0, NULL);
         } else {
-            FOR_EACH_HOLD (h, c)
+            FOR_EACH_HOLD (h, c) {
                 pawli_record_set_count(&record, c->value, &h->base);
+                name_renewer(c, h, &record);
+            }
             set_record_lease(c, &record, renewal->lease_ms);
             c->attempt.value = pawli_record_format(&record, NULL, NULL);
             c->attempt.renewal = renewal;

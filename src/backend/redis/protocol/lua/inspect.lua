@@ -17,7 +17,7 @@ local max_listed = 100
 -- A holder's owner and info are cut to max_text bytes, and the value of a SET NX lock to max_value.
 local max_text, max_value = 256, 128
 
---@import server_time, parse_hold, read_record, list_holders, count_holds
+--@import server_time, parse_hold, read_record, list_holders, count_holds, shown_process
 local now_us = server_time()
 local record, err = read_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
@@ -57,7 +57,7 @@ if not record.foreign then
     -- belong to a hold that was released since, and would make renewals look overdue.
     local lease_ms = math.min(math.max(holder.lease_ms, ttl_ms), holder.longest_lease_ms)
     holders[i] = {string.sub(holder.owner, 1, max_text),
-                  string.sub(holder.holder_info, 1, max_text), n_handles, ttl_ms, holder.token,
+                  string.sub(shown_process(holder), 1, max_text), n_handles, ttl_ms, holder.token,
                   holder.granted_ms, lease_ms, holder.max_lifetime_ms, holder.revoked and 1 or 0}
   end
   local limit = record.mode == EXCLUSIVE_MODE and 1 or record.limit

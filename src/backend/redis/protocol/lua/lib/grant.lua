@@ -125,6 +125,9 @@ local function reenter(record, holder, hold, now_us)
   if type(reply) == 'table' then return {PAWL_ESERVER, now_us, reply.err} end
   -- model: exactly_once/new-id, release/convert
   add_hold(holder, hold.id, hold.mode)
+  if hold.holder_info ~= string.match(holder.holder_info, '^[^\n]*') then
+    holder.holder_info = holder.holder_info .. '\n' .. hold.id .. ' ' .. hold.holder_info
+  end
   return confirm_holder(record, holder, hold.lease_ms + 0, now_us)
 end
 

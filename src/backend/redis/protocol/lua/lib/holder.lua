@@ -1,7 +1,9 @@
 -- A holder is an owner that has the lock. The functions here change only the Lua table that
 -- describes a holder; save_holder in record.lua writes it to Redis. The table has these fields:
 --
---   owner, token, granted_ms, max_lifetime_ms, holder_info   strings, fixed at the grant
+--   owner, token, granted_ms, max_lifetime_ms   strings, fixed at the grant
+--   holder_info       the process of the grant, and a line "<hold id> <process>" for each re-entry
+--                     by another process
 --   holds             "<hold id>:<mode>:<handles> " for each hold; '' after the last release
 --   expires_ms        when its lease ends
 --   lease_ms          the lease that was requested last, which is shown to operators
@@ -43,7 +45,20 @@ local function remove_hold(holder, id)
   if not first then return false end
   local last = string.find(holder.holds, ' ', first, true)
   holder.holds = string.sub(holder.holds, 1, first - 1) .. string.sub(holder.holds, last + 1)
+  holder.holder_info = string.gsub(holder.holder_info, '\n' .. id .. ' [^\n]*', '')
   return true
+end
+
+-- Returns the process to show to operators: that of the oldest hold that is renewed automatically,
+-- or else that of the newest hold. The process of the grant may have exited long ago.
+local function shown_process(holder)
+  local grantee = string.match(holder.holder_info, '^[^\n]*')
+  local process = grantee
+  for id in string.gmatch(holder.holds, '(%x+):%d:%d+ ') do
+    process = string.match(holder.holder_info, '\n' .. id .. ' ([^\n]*)') or grantee
+    if not string.find(process, ' fixed$') then break end
+  end
+  return process
 end
 
 -- Returns the number of holds (acquisitions that the server has stored) of a holder, and its
