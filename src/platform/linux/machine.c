@@ -14,6 +14,7 @@
 #include "platform/platform.h"
 
 #define OVERLAYFS 0x794c7630
+#define INITIAL_PID_NS_INODE 0xeffffffc
 
 /* Returns by how much this process's time namespace shifts CLOCK_BOOTTIME.
  * /proc/self/timens_offsets has a line such as "boottime 5 0", in seconds and nanoseconds. Older
@@ -41,12 +42,15 @@ int pawli_boot_identify(struct pawli_boot *ret_boot)
 }
 
 /* Returns true if @path is on the root file system of a Docker or Podman container. Checking for
- * overlayfs is not enough, because they can also keep a container's files on Btrfs or ZFS. */
+ * overlayfs is not enough, because they can also keep a container's files on Btrfs or ZFS. A
+ * virtual machine that was made from a container's image has the same marker files, but it runs in
+ * the kernel's initial PID namespace. */
 static bool is_on_container_root(const char *path)
 {
-    struct stat root, folder;
+    struct stat pid_ns, root, folder;
 
     return (pawli_is_regular_file("/.dockerenv") || pawli_is_regular_file("/run/.containerenv")) &&
+           stat("/proc/self/ns/pid", &pid_ns) == 0 && pid_ns.st_ino != INITIAL_PID_NS_INODE &&
            stat("/", &root) == 0 && stat(path, &folder) == 0 && root.st_dev == folder.st_dev;
 }
 
