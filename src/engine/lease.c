@@ -57,8 +57,11 @@ static struct pawli_lease *lease_ref(struct pawli_lease *lease)
 
 static void lease_unref(struct pawli_lease *lease)
 {
-    if (lease != NULL && atomic_fetch_sub_explicit(&lease->refs, 1, memory_order_acq_rel) == 1)
-        free(lease);
+    if (lease == NULL || atomic_fetch_sub_explicit(&lease->refs, 1, memory_order_acq_rel) != 1)
+        return;
+    pawli_mutex_destroy(&lease->failure.mutex);
+    free(lease->failure.detail);
+    free(lease);
 }
 
 struct pawli_part *pawli_part_ref(struct pawli_part *part)
@@ -131,6 +134,74 @@ void pawli_leases_drop(struct pawl_client *client)
 {
     while (!pawli_list_empty(&client->leases))
         lease_end(PAWLI_CONTAINER(client->leases.next, struct pawli_lease, link));
+}
+
+/* ---- The cause of a loss ---- */
+
+/* Records why the lease is not being renewed, or with an @error of 0, that it is. */
+static void set_failure(struct pawli_lease *lease, int error, const char *detail)
+{
+    if (error == 0 && lease->failure.error == 0)
+        return;
+    pawli_mutex_lock(&lease->failure.mutex);
+    free(lease->failure.detail);
+    lease->failure.error = error;
+    lease->failure.detail = error != 0 && detail != NULL && *detail != '\0' ? strdup(detail) : NULL;
+    pawli_mutex_unlock(&lease->failure.mutex);
+}
+
+/* Records why the renewal in flight has no reply, unless the error of an earlier one is known. */
+static void explain_pending_renewal(struct pawli_lease *lease)
+{
+    struct pawl_client *client = lease->client;
+    struct pawli_outage outage = pawli_client_outage(client, first_part(lease)->hold.name);
+
+    if (outage.error != 0)
+        set_failure(lease, outage.error, outage.detail);
+    else if (lease->fsm.last_failure == 0)
+        set_failure(lease, PAWL_EINDETERMINATE,
+                    pawli_client_record_iteration(client) > lease->fsm.renew_started_ns
+                        ? "this process was paused during a renewal"
+                        : "the store has not replied to the renewal");
+}
+
+/* Returns the error of the last renewal, or 0. Unless it is 0, describes it in @ret_text. */
+static int describe_failure(struct pawli_lease *lease, char ret_text[PAWLI_DETAIL_LEN])
+{
+    int error;
+
+    pawli_mutex_lock(&lease->failure.mutex);
+    error = lease->failure.error;
+    if (error != 0)
+        (void)snprintf(ret_text, PAWLI_DETAIL_LEN, "%s",
+                       lease->failure.detail != NULL ? lease->failure.detail
+                                                     : pawl_strerror(error));
+    pawli_mutex_unlock(&lease->failure.mutex);
+    return error;
+}
+
+/* Returns whether failed renewals explain @result, and if so, describes them in @ret_text. They do
+ * not explain a loss that the store, an operator or the maximum hold time has decided. */
+static bool describe_cause(struct pawli_lease *lease, int result, char ret_text[PAWLI_DETAIL_LEN])
+{
+    return (result == PAWL_ELOST_UNREACHABLE || result == PAWL_ELOST_EXPIRED) &&
+           describe_failure(lease, ret_text) != 0;
+}
+
+int pawli_lease_renewal_error(struct pawli_lease *lease)
+{
+    char text[PAWLI_DETAIL_LEN];
+    int error = describe_failure(lease, text);
+
+    return error != 0 ? pawli_fail_text(error, text) : 0;
+}
+
+int pawli_lease_status(struct pawli_lease *lease, int result)
+{
+    char text[PAWLI_DETAIL_LEN];
+
+    return describe_cause(lease, result, text) ? pawli_fail_text(result, text)
+                                               : pawli_status(result);
 }
 
 /* ---- Effects of the state machine ---- */
@@ -207,9 +278,10 @@ static void log_max_hold_near(const struct pawli_lease *lease)
 
 static void log_loss(const struct pawli_part *part, int reason)
 {
-    const struct pawli_lease *lease = part->lease;
+    struct pawli_lease *lease = part->lease;
     struct pawli_logger *logger = &lease->client->logger;
-    char name[PAWLI_PRINTABLE_LEN], limit[DURATION_TEXT_LEN];
+    char name[PAWLI_PRINTABLE_LEN], limit[DURATION_TEXT_LEN], cause[PAWLI_DETAIL_LEN] = "";
+    bool has_cause = describe_cause(lease, reason, cause);
 
     (void)pawli_printable(part->hold.name->text, part->hold.name->len, name);
     if (reason == PAWL_ELOST_MAX_HOLD)
@@ -220,8 +292,8 @@ static void log_loss(const struct pawli_part *part, int reason)
             part->owner.text);
     else
         pawli_log(logger, PAWL_LOG_ERROR, PAWL_LOG_KIND_LOCK_LOST,
-                  "lock %s %s; token %llu, owner %s", name, pawl_strerror(reason),
-                  (unsigned long long)lease->token, part->owner.text);
+                  "lock %s %s%s%s; token %llu, owner %s", name, pawl_strerror(reason),
+                  has_cause ? ": " : "", cause, (unsigned long long)lease->token, part->owner.text);
 }
 
 static void handle_loss(const struct pawli_part *part, int reason)
@@ -325,6 +397,8 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         event = (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LOST, .code = lost };
     event.now_ns = pawli_boot_ns();
     pawli_lease_fsm_step(&lease->fsm, &event, &effects);
+    if (lease->fsm.renewing && (effects.notify_at_risk || effects.notify_lost))
+        explain_pending_renewal(lease);
     /* Record the reason for the loss before notifying the holder. If the holder called
      * pawl_lock_check() first, that call would derive its own reason from the clock, which could
      * differ from the reason in the event. */
@@ -416,6 +490,8 @@ static bool record_confirmation(struct pawli_lease *lease, int64_t sent_ns)
 
     STORE_RELAXED(lease->clock_offset_ns, offset_ns);
     lease->round_trip_ns = pawli_boot_ns() - sent_ns;
+    if (pawli_lease_is_live(lease))
+        set_failure(lease, 0, NULL);
     return offset_ns > previous_ns;
 }
 
@@ -470,7 +546,7 @@ static void report_renewal(struct pawli_lease *lease, int result, int previous_r
     const struct pawli_name *renewed = lease->renewal.hold->name;
     bool must_warn = result == 0 ? late : result != previous_result;
     enum pawl_log_level level = must_warn ? PAWL_LOG_WARN : PAWL_LOG_DEBUG;
-    char name[PAWLI_PRINTABLE_LEN];
+    char name[PAWLI_PRINTABLE_LEN], cause[PAWLI_DETAIL_LEN] = "";
 
     if (result == 0)
         client->stats.renewals++;
@@ -480,11 +556,12 @@ static void report_renewal(struct pawli_lease *lease, int result, int previous_r
         client->stats.late_renewals++;
     if (!pawli_log_enabled(&client->logger, level))
         return;
+    if (result != 0)
+        (void)describe_failure(lease, cause);
     pawli_log(&client->logger, level, PAWL_LOG_KIND_RENEWAL,
               "renewal of %s %s%s; %lld ms of %lld ms left",
               pawli_printable(renewed->text, renewed->len, name),
-              result == 0 ? (late ? "came late" : "done") : "failed: ",
-              result == 0 ? "" : pawl_strerror(result),
+              result == 0 ? (late ? "came late" : "done") : "failed: ", cause,
               (long long)((lease->fsm.valid_until_ns - now_ns) / PAWLI_NS_PER_MS),
               (long long)lease->fsm.lease_ms);
 }
@@ -503,7 +580,6 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
     bool live = pawli_lease_is_live(lease);
     int previous_result = lease->fsm.last_failure;
 
-    (void)detail;
     if (result == 0) {
         event.kind = PAWLI_LEASE_RENEWED;
         event.exact = record_confirmation(lease, sent_ns);
@@ -514,6 +590,8 @@ static void on_renewed(struct pawli_renewal *renewal, int result, int64_t sent_n
             atomic_store(&lease->doubt, NULL);
     } else if (pawl_is_lost(result)) {
         event.kind = PAWLI_LEASE_REFUSED;
+    } else if (live) {
+        set_failure(lease, result, detail);
     }
     lease_step(lease, event);
     if (live && !pawl_is_lost(result))
@@ -601,6 +679,7 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
                                    .max_hold_ms = part->max_hold_ms,
                                    .granted_ns = grant->sent_ns,
                                    .warn_ns = PAWLI_NEVER,
+                                   .failure.mutex = PAWLI_MUTEX_INIT,
                                    .timer.fire = on_timer,
                                    .count_timer.fire = on_count_timer,
                                    .wake.run = on_wake };

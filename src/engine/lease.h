@@ -122,6 +122,13 @@ struct pawli_lease {
     atomic_bool wake_posted;
     struct pawli_task wake;
 
+    /* Why the last renewal failed or is overdue. Any thread may read it under the mutex. */
+    struct {
+        struct pawli_mutex mutex;
+        int error; /* 0 if the store has confirmed the lease since */
+        char *detail;
+    } failure;
+
     /* Only the thread that runs the event loop may use the remaining members. */
     struct pawli_lease_fsm fsm;
     struct pawli_timer timer;
@@ -171,6 +178,12 @@ void pawli_part_unref(struct pawli_part *part);
  * PAWL_ELOST_*. It reads the clock itself, so it detects an expiry even if the event loop is
  * stalled. */
 int pawli_lease_check(struct pawli_lease *lease);
+/* Returns the error of the lease's last renewal, and sets pawl_error_detail() to its cause. Returns
+ * 0 if the store has confirmed the lease since, or if no renewal has failed. */
+int pawli_lease_renewal_error(struct pawli_lease *lease);
+/* Returns @result. Unless it is 0, also sets pawl_error_detail(): for a loss, to its cause if that
+ * is known. */
+int pawli_lease_status(struct pawli_lease *lease, int result);
 /* Returns how much longer the holder may trust the lease without a renewal. May be negative. */
 int64_t pawli_lease_remaining_ns(const struct pawli_lease *lease);
 /* Creates the operation for pawl_lock_extend(), which the caller must start. Returns NULL if there
