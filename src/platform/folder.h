@@ -39,6 +39,11 @@ int pawli_folder_create(const char *path);
 /* Checks whether this user may create files in the folder, as far as the system can tell without
  * trying. Returns 0 if so, PAWLI_FILE_MISSING if the folder does not exist, or an error. */
 int pawli_folder_check_writable(const char *path);
+/* Returns PAWL_ENOSPACE if the folder's disk has less than @n_bytes left for this user, or no room
+ * for another file. */
+int pawli_folder_check_space(const char *path, uint64_t n_bytes);
+/* Returns a number that changes when this process gets another root folder, as with chroot(). */
+uint64_t pawli_root_id(void);
 
 /* For messages: the documented way to let several users share a folder. */
 #ifdef _WIN32
@@ -64,11 +69,19 @@ struct pawli_file {
 
 /* Opens a file for reading and writing, without following a symbolic link. If the file does not
  * exist and @create is false, returns PAWLI_FILE_MISSING. A new file is accessible to the users who
- * may write to the folder, and to nobody else. On Windows, it inherits the folder's permissions. */
+ * may write to the folder, and to nobody else. On Windows, it inherits the folder's permissions. A
+ * forked child closes the file, so that the file's lock ends with the process that took it. */
 int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file);
-/* Closes the file, which also releases its lock unless a forked child still has it open. Does
- * nothing if *@file is PAWLI_NO_FILE. */
+/* Closes the file. That also releases its lock, but only once a child that is just being started
+ * has closed its copy. Does nothing if *@file is PAWLI_NO_FILE. */
 void pawli_file_close(struct pawli_file *file);
+/* Returns whether the files that are open now may stay open without harm to the application. */
+bool pawli_files_may_stay_open(void);
+/* Returns 0 if @name in @folder is this open file, PAWLI_FILE_MISSING if it is another file or
+ * none, or an error if the path cannot be looked up. Needs no free descriptor. */
+int pawli_file_check_path(struct pawli_file file, const char *folder, const char *name);
+/* Returns whether the open file has been deleted. Needs no access to its folder. */
+bool pawli_file_is_deleted(struct pawli_file file);
 
 /* Takes an advisory lock on the file, or returns PAWL_EBUSY without waiting. The lock belongs to
  * this open file, so it also conflicts with locks through other handles in the same process. */

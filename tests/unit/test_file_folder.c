@@ -16,6 +16,10 @@
 #define OTHER_BUCKET 1
 #define LEASE_NS (30000 * MS)
 #define HIGH_TOKEN (INT64_C(1) << 50)
+#define ADDS ((struct pawli_bucket_access){ .n_new = 1 })
+#define CHANGES ((struct pawli_bucket_access){ 0 })
+#define READS ((struct pawli_bucket_access){ .only_reads = true })
+#define RENEWS ((struct pawli_bucket_access){ .grants_nothing = true, .is_urgent = true })
 
 static char path[256];
 static struct pawli_folder first, second;
@@ -114,7 +118,7 @@ static void reboot_machine(void)
 static int64_t add_entry(struct pawli_folder *client, unsigned index, int64_t step)
 {
     struct pawli_bucket bucket;
-    int rc = pawli_bucket_begin(client, index, 1, &bucket);
+    int rc = pawli_bucket_begin(client, index, ADDS, &bucket);
 
     bucket.revision += step;
     if (rc == 0)
@@ -130,7 +134,7 @@ static size_t count_entries(struct pawli_folder *client)
 {
     struct pawli_bucket bucket;
 
-    assert_int_equal(pawli_bucket_begin(client, BUCKET, 0, &bucket), 0);
+    assert_int_equal(pawli_bucket_begin(client, BUCKET, CHANGES, &bucket), 0);
     assert_int_equal(pawli_bucket_finish(client, &bucket, 0), 0);
     pawli_bucket_destroy(&bucket);
     return bucket.n_items;
@@ -183,7 +187,7 @@ static void one_client_at_a_time_uses_a_bucket(void **state)
     int inherited; /* as by a forked child */
 
     (void)state;
-    assert_int_equal(pawli_bucket_begin(&first, BUCKET, 1, &bucket), 0);
+    assert_int_equal(pawli_bucket_begin(&first, BUCKET, ADDS, &bucket), 0);
     second_has_to_wait();
     inherited = dup((int)bucket.file.handle);
     assert_int_equal(pawli_bucket_finish(&first, &bucket, 0), 0);
@@ -206,7 +210,7 @@ static void bucket_is_not_written_after_an_error(void **state)
 
     (void)state;
     first_adds_an_entry();
-    assert_int_equal(pawli_bucket_begin(&first, BUCKET, 0, &bucket), 0);
+    assert_int_equal(pawli_bucket_begin(&first, BUCKET, CHANGES, &bucket), 0);
     bucket.n_items = 0; /* as after a failed read */
     bucket.revision++;
     assert_int_equal(pawli_bucket_finish(&first, &bucket, PAWL_ESYSTEM), PAWL_ESYSTEM);
@@ -221,6 +225,73 @@ static void failed_write_changes_nothing(void **state)
     next_write_fails = true;
     assert_int_equal(add_entry(&first, BUCKET, 1), PAWL_ENOSPACE);
     assert_int_equal(count_entries(&second), 1);
+}
+
+/* ---- Holders and waiters ---- */
+
+static int try_access(struct pawli_folder *client, struct pawli_bucket_access access)
+{
+    struct pawli_bucket bucket;
+    int rc = pawli_bucket_begin(client, BUCKET, access, &bucket);
+
+    rc = pawli_bucket_finish(client, &bucket, rc);
+    pawli_bucket_destroy(&bucket);
+    return rc;
+}
+
+/* Returns the result of the second client's access while the first has the bucket locked. */
+static int try_access_while_locked(struct pawli_bucket_access access)
+{
+    struct pawli_bucket bucket;
+    int rc;
+
+    assert_int_equal(pawli_bucket_begin(&first, BUCKET, CHANGES, &bucket), 0);
+    rc = try_access(&second, access);
+    assert_int_equal(pawli_bucket_finish(&first, &bucket, 0), 0);
+    pawli_bucket_destroy(&bucket);
+    return rc;
+}
+
+static void reader_needs_the_file_lock_only_to_see_an_entry_expire(void **state)
+{
+    (void)state;
+    first_adds_an_entry();
+    assert_int_equal(try_access_while_locked(READS), 0);
+    now_ns += LEASE_NS;
+    assert_int_equal(try_access_while_locked(READS), PAWL_EBUSY);
+    assert_int_equal(try_access(&second, READS), 0);
+}
+
+static void waiters_yield_until_a_blocked_holder_has_had_its_turn(void **state)
+{
+    (void)state;
+    first_adds_an_entry();
+    assert_int_equal(try_access_while_locked(RENEWS), PAWL_EBUSY);
+    assert_int_equal(try_access(&first, ADDS), PAWL_EBUSY);
+    assert_true(add_entry(&first, OTHER_BUCKET, 1) > 0);
+    assert_int_equal(try_access(&first, RENEWS), 0);
+    assert_int_equal(try_access(&second, RENEWS), 0);
+    assert_int_equal(try_access(&first, ADDS), 0);
+}
+
+static void waiters_yield_only_briefly_to_a_holder_that_never_returns(void **state)
+{
+    (void)state;
+    first_adds_an_entry();
+    assert_int_equal(try_access_while_locked(RENEWS), PAWL_EBUSY);
+    now_ns += 1000 * MS;
+    assert_int_equal(try_access(&first, ADDS), 0);
+}
+
+static void waiters_do_not_yield_to_a_holder_of_an_earlier_boot(void **state)
+{
+    (void)state;
+    now_ns += LEASE_NS;
+    first_adds_an_entry();
+    assert_int_equal(try_access_while_locked(RENEWS), PAWL_EBUSY);
+    reboot_machine();
+    now_ns -= LEASE_NS;
+    first_adds_an_entry();
 }
 
 /* ---- Boots ---- */
@@ -285,6 +356,10 @@ int main(void)
         TEST(entry_that_one_client_saw_expire_is_gone_for_a_slower_one),
         TEST(bucket_is_not_written_after_an_error),
         TEST(failed_write_changes_nothing),
+        TEST(reader_needs_the_file_lock_only_to_see_an_entry_expire),
+        TEST(waiters_yield_until_a_blocked_holder_has_had_its_turn),
+        TEST(waiters_yield_only_briefly_to_a_holder_that_never_returns),
+        TEST(waiters_do_not_yield_to_a_holder_of_an_earlier_boot),
         TEST(reboot_discards_entries_only_once),
         TEST(deleted_state_is_no_reboot),
         TEST(running_client_disproves_a_reboot_in_a_recreated_folder),

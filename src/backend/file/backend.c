@@ -4,7 +4,8 @@
  * A client runs its requests on its event loop. For all pending requests of one bucket file, it
  * locks, reads and writes that file once. If another process has locked the file, the requests are
  * retried from a timer, so the loop never waits for a file lock. There are no notifications:
- * waiters poll, unless their own client has handed them the lock. */
+ * waiters poll, unless their own client has handed them the lock. A poll does not lock the file,
+ * and a waiter's write yields to a holder's, so that no crowd delays a renewal or a release. */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -37,6 +38,9 @@
 #define POLL_MIN_NS (200 * PAWLI_NS_PER_US)
 #define POLL_MAX_NS (20 * PAWLI_NS_PER_MS)
 #define FAR_POLL_MAX_NS (200 * PAWLI_NS_PER_MS)
+/* Four times what each entry of a queue adds to the cost of one poll, so that the polls at the far
+ * end of a long queue use at most a quarter of a core. */
+#define POLL_BUDGET_NS_PER_ENTRY (2 * PAWLI_NS_PER_US)
 /* An estimate of the time that each entry of a queue adds to one handoff of the lock. */
 #define HANDOFF_NS_PER_ENTRY (6 * PAWLI_NS_PER_US)
 /* A request that has found its file locked for this long counts as stalled, as behind a stopped
@@ -73,20 +77,23 @@ static struct file_store *file_of(const struct pawli_store *store)
     return PAWLI_CONTAINER(store, struct file_store, ordered.base);
 }
 
-static int64_t poll_delay_ns(int64_t unchanged_ns)
+static int64_t poll_delay_ns(int64_t unchanged_ns, int64_t max_ns)
 {
-    return MIN(POLL_MIN_NS + unchanged_ns / 8, POLL_MAX_NS);
+    return MIN(POLL_MIN_NS + unchanged_ns / 8, max_ns);
 }
 
 /* If *result is PAWL_EBUSY, which means that another process has locked a file, sets `timer` for a
  * retry and returns true. Once the command timeout has passed, it changes *result to PAWL_ENOTREADY
- * instead. Returns false if *result is final. */
-static bool retry_if_locked(struct file_store *store, int *result, int64_t since_ns,
+ * instead. Returns false if *result is final. Only an urgent request keeps retrying quickly,
+ * because the retries of a crowd would take the processor from the process that has locked the
+ * file. */
+static bool retry_if_locked(struct file_store *store, int *result, int64_t since_ns, bool is_urgent,
                             struct pawli_timer *timer)
 {
     const struct pawli_store_env *env = store->ordered.env;
     int64_t now_ns = pawli_boot_ns();
-    int64_t retry_ns = now_ns + poll_delay_ns(now_ns - since_ns);
+    int64_t retry_ns =
+        now_ns + poll_delay_ns(now_ns - since_ns, is_urgent ? POLL_MAX_NS : FAR_POLL_MAX_NS);
 
     if (*result != PAWL_EBUSY)
         return false;
@@ -253,19 +260,20 @@ static struct pawli_entry entry_of(const struct pawli_bucket *bucket, const stru
         .value = item->value,
     };
 
-    (void)snprintf(entry.key, sizeof entry.key, "%s", item->key);
+    memcpy(entry.key, item->key, strnlen(item->key, sizeof entry.key - 1));
     return entry;
 }
 
 /* Returns the poll delay for a waiter far back in the queue: an estimate of the time that the
  * waiters ahead need. Each handoff reads the whole queue, so that time grows with both their number
- * and the queue's length. */
+ * and the queue's length. So does the cost of all polls, which raises the limit in a long queue. */
 static int64_t far_poll_delay_ns(const struct pawli_ordered_request *request, int64_t n_ahead)
 {
     int64_t n_holders = (int64_t)pawli_count_holders(request->entries, request->n_entries);
+    int64_t n_entries = (int64_t)request->n_entries;
 
-    return MIN((n_ahead - n_holders) * (int64_t)request->n_entries * HANDOFF_NS_PER_ENTRY,
-               FAR_POLL_MAX_NS);
+    return MIN((n_ahead - n_holders) * n_entries * HANDOFF_NS_PER_ENTRY,
+               MAX(FAR_POLL_MAX_NS, n_entries * n_entries * POLL_BUDGET_NS_PER_ENTRY));
 }
 
 /* Fills in the request's list of the queue, and the delay until the next poll. A client far from
@@ -290,9 +298,9 @@ static bool list_entries(const struct pawli_bucket *bucket, struct pawli_ordered
         request->n_entries++;
     }
     request->entries = (const void *)pawli_buf_data(entries);
-    request->list_again_ns =
-        MAX(poll_delay_ns(bucket->now_ns - bucket->written_ns + n_ahead * PAWLI_NS_PER_MS),
-            far_poll_delay_ns(request, n_ahead));
+    request->list_again_ns = MAX(
+        poll_delay_ns(bucket->now_ns - bucket->written_ns + n_ahead * PAWLI_NS_PER_MS, POLL_MAX_NS),
+        far_poll_delay_ns(request, n_ahead));
     return true;
 }
 
@@ -332,18 +340,44 @@ static void complete_request(const struct pawli_bucket *bucket,
     pawli_buf_destroy(&entries);
 }
 
+/* Returns whether a request renews or releases a held lock. Only a waiter's REMOVE has a timeout.
+ */
+static bool is_urgent(const struct pawli_ordered_request *request)
+{
+    return request->holds_lock || (request->op == PAWLI_ORDERED_REMOVE && request->timeout_ns == 0);
+}
+
+static bool grants_nothing(const struct pawli_ordered_request *request)
+{
+    return request->op == PAWLI_ORDERED_READ || request->op == PAWLI_ORDERED_REMOVE ||
+           (request->op == PAWLI_ORDERED_UPDATE && request->holds_lock);
+}
+
+static struct pawli_bucket_access access_for(const struct pawli_list *batch)
+{
+    struct pawli_bucket_access access = { .only_reads = true, .grants_nothing = true };
+
+    FOR_EACH (struct call, call, batch, link) {
+        bool creates = call->request->op == PAWLI_ORDERED_CREATE;
+
+        access.n_new += creates;
+        access.only_reads &= !creates && !changes_entry(call->request);
+        access.grants_nothing &= grants_nothing(call->request);
+        access.is_urgent |= is_urgent(call->request);
+    }
+    return access;
+}
+
 /* Runs all pending requests for one bucket file under one file lock. Each request completes, or
- * goes back to store->calls for a retry if another process has the file lock. */
+ * goes back to store->calls for a retry if another process has the file lock. But an error may be
+ * due to an acquire alone, as when no token can be reserved. The requests of held locks then stay
+ * in the batch, so that they can run by themselves. */
 static void run_batch(struct file_store *store, unsigned index, struct pawli_list *batch)
 {
+    struct pawli_bucket_access access = access_for(batch);
     struct pawli_bucket bucket;
-    struct call *call;
-    size_t n_new = 0;
-    int rc;
+    int rc = pawli_bucket_begin(&store->folder, index, access, &bucket);
 
-    FOR_EACH (struct call, each, batch, link)
-        n_new += each->request->op == PAWLI_ORDERED_CREATE;
-    rc = pawli_bucket_begin(&store->folder, index, n_new, &bucket);
     FOR_EACH (struct call, each, batch, link) {
         each->request->ttl_ms = 0;
         each->admitted_from = each->admitted_until = 0;
@@ -351,10 +385,14 @@ static void run_batch(struct file_store *store, unsigned index, struct pawli_lis
     }
     rc = pawli_bucket_finish(&store->folder, &bucket, rc);
 
-    while ((call = PAWLI_LIST_POP(batch, struct call, link)) != NULL) {
+    FOR_EACH_SAFE (struct call, call, batch, link) {
         int error = rc;
 
-        if (retry_if_locked(store, &error, call->submitted_ns, &store->call_timer)) {
+        if (error < 0 && !access.grants_nothing && grants_nothing(call->request))
+            continue;
+        pawli_list_remove(&call->link);
+        if (retry_if_locked(store, &error, call->submitted_ns, is_urgent(call->request),
+                            &store->call_timer)) {
             call->result = PAWL_EBUSY;
             pawli_list_append(&store->calls, &call->link);
             continue;
@@ -362,7 +400,8 @@ static void run_batch(struct file_store *store, unsigned index, struct pawli_lis
         if (error < 0) {
             call->request->done(call->request, error, store->folder.detail);
         } else {
-            report_grants(store, &bucket, call);
+            if (!bucket.is_out_of_reach)
+                report_grants(store, &bucket, call);
             complete_request(&bucket, call->request, call->result);
         }
         free(call);
@@ -393,7 +432,7 @@ static void run_calls(struct pawli_timer *timer)
     while ((call = PAWLI_LIST_POP(&store->calls, struct call, link)) != NULL)
         pawli_list_append(&batches[call->bucket], &call->link);
     for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++)
-        if (!pawli_list_empty(&batches[i]))
+        while (!pawli_list_empty(&batches[i]))
             run_batch(store, i, &batches[i]);
     pawli_ordered_set_stalled(&store->ordered, count_stalled(store));
 }
@@ -421,10 +460,17 @@ static int submit(struct pawli_ordered_store *ordered, struct pawli_ordered_requ
     return 0;
 }
 
+static void set_in_use(struct pawli_ordered_store *ordered, const struct pawli_name *name,
+                       bool is_in_use)
+{
+    pawli_bucket_set_in_use(&file_of(&ordered->base)->folder, bucket_of(name), is_in_use);
+}
+
 static const struct pawli_ordered_transport transport = {
     .entries_expire = true,
     .reports_grants = true,
     .submit = submit,
+    .set_in_use = set_in_use,
 };
 
 /* ---- The store ---- */
@@ -436,7 +482,7 @@ static void join_folder(struct pawli_timer *timer)
     struct file_store *store = PAWLI_CONTAINER(timer, struct file_store, join_timer);
     int rc = pawli_folder_check(&store->folder);
 
-    if (retry_if_locked(store, &rc, store->started_ns, timer))
+    if (retry_if_locked(store, &rc, store->started_ns, false, timer))
         return;
     if (rc < 0)
         pawli_loop_timer_set(store->ordered.env->loop, timer, pawli_boot_ns() + REJOIN_NS);
@@ -525,7 +571,7 @@ static void attempt_job(struct pawli_timer *timer)
     struct admin_job *job = PAWLI_CONTAINER(timer, struct admin_job, timer);
     int rc = job->attempt(job, &job->store->folder);
 
-    if (!retry_if_locked(job->store, &rc, job->started_ns, timer))
+    if (!retry_if_locked(job->store, &rc, job->started_ns, false, timer))
         job->job.finish(&job->job, rc, rc < 0 ? job->store->folder.detail : NULL);
 }
 
@@ -561,7 +607,7 @@ static bool is_first_of_its_lock(const struct pawli_bucket *bucket, size_t index
 static int visit_bucket(struct admin_job *job, struct pawli_folder *folder)
 {
     struct pawli_bucket bucket;
-    int rc = pawli_bucket_begin(folder, job->bucket, 0, &bucket);
+    int rc = pawli_bucket_begin(folder, job->bucket, (struct pawli_bucket_access){ 0 }, &bucket);
 
     bucket.revision = MAX(bucket.revision, job->min_revision);
     rc = pawli_bucket_finish(folder, &bucket, rc);
@@ -640,6 +686,12 @@ static int check_folder(struct admin_job *job, struct pawli_folder *folder)
     return rc;
 }
 
+static int check_room(struct admin_job *job, struct pawli_folder *folder)
+{
+    (void)job;
+    return pawli_folder_check_room(folder);
+}
+
 static int file_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct admin_job job = { 0 };
@@ -652,7 +704,7 @@ static int file_diagnose(struct pawli_admin *admin, struct pawli_report *report)
                          N_("use a folder that nothing cleans, such as /var/lib/pawl"),
                          N_("%s may be cleaned automatically, which would free held locks"),
                          job.path);
-    if (visit_all_buckets(admin, &job) < 0)
+    if (visit_all_buckets(admin, &job) < 0 || run_job(admin, &job, check_room) < 0)
         pawli_report_add(report, PAWL_SEVERITY_FAIL, "files", NULL, "%s", admin->detail);
     else
         pawli_report_add(report, PAWL_SEVERITY_OK, "files", NULL,

@@ -3,7 +3,8 @@
  *
  * A bucket file has a header and a body. A save writes the new body beside the old one, and then
  * replaces the header with one small write. A process that is killed at any point therefore leaves
- * a valid bucket.
+ * a valid bucket. For the same reason a reader needs no file lock: if the body has the checksum
+ * that the header names, the two form a bucket that was saved.
  *
  * Buckets are not flushed to disk, because a reboot ends all locks. But fencing tokens must keep
  * increasing after a reboot, even if the clock is then behind. The state file therefore reserves a
@@ -33,6 +34,12 @@
 /* How many revisions one flush of the state file reserves. Revisions follow the wall clock in
  * microseconds, so this means one flush in ten minutes. */
 #define RESERVED_REVISIONS INT64_C(600000000)
+/* How long the other clients leave a bucket alone after a holder has found it locked. */
+#define YIELD_NS (1000 * PAWLI_NS_PER_MS)
+/* A locked bucket that was written within this time is in heavy use, and not stuck. */
+#define PROGRESS_NS (1000 * PAWLI_NS_PER_MS)
+/* Free space that is enough for the first lock in a new folder. */
+#define ROOM_BYTES (16 * 1024)
 #define BODY_MAX (INT64_C(1) << 30)
 /* In a file, a struct pawli_item is stored as its numbers, which have this size, followed by
  * its three strings with their NULs. */
@@ -155,11 +162,16 @@ static int read_sealed(struct pawli_folder *folder, struct pawli_file file, cons
     return 0;
 }
 
-/* Unlocks the file explicitly before closing it. A child that was forked meanwhile shares the
+static bool is_open(struct pawli_file file)
+{
+    return file.handle != PAWLI_NO_FILE.handle;
+}
+
+/* Unlocks the file explicitly before closing it. A child that is being started shares the
  * descriptor, and would keep the file locked after a mere close. */
 static void unlock_and_close(struct pawli_file *file)
 {
-    if (file->handle != PAWLI_NO_FILE.handle)
+    if (is_open(*file))
         pawli_file_unlock(*file);
     pawli_file_close(file);
 }
@@ -205,6 +217,29 @@ static int write_empty_bucket(struct pawli_folder *folder, const char *name, boo
         rc = write_sealed(folder, file, name, &header.seal, sizeof header);
     pawli_file_close(&file);
     return rc;
+}
+
+static bool has_joined(const struct pawli_folder *folder)
+{
+    return is_open(folder->clients);
+}
+
+/* Fails if the path no longer leads to this client's folder because the process has changed its
+ * root. The folder then looks deleted, but a new one would not exclude the other clients. */
+static int check_root(struct pawli_folder *folder)
+{
+    uint64_t root_id = pawli_root_id();
+
+    if (!has_joined(folder) || root_id == folder->root_id ||
+        pawli_file_check_path(folder->clients, folder->path, CLIENTS) == 0) {
+        folder->root_id = root_id;
+        return 0;
+    }
+    (void)snprintf(folder->detail, sizeof folder->detail,
+                   "%.120s is out of reach since this process has changed its root; mount the "
+                   "folder at the same path in the new root",
+                   folder->path);
+    return PAWL_ENOPERM;
 }
 
 /* ---- The state file ---- */
@@ -291,9 +326,9 @@ static int identify_boot(struct pawli_folder *folder)
     return rc;
 }
 
-/* Checks that the folder is writable and on a local disk, without creating anything. If the folder
- * is missing, checks its nearest existing parent. */
-static int check_unused_folder(struct pawli_folder *folder)
+/* Checks that the folder is writable and on a local disk, and that `n_bytes` are free unless that
+ * is 0. Creates nothing: if the folder is missing, checks its nearest existing parent. */
+static int check_location(struct pawli_folder *folder, uint64_t n_bytes)
 {
     char *path = strdup(folder->path);
     int rc, local_rc;
@@ -306,6 +341,8 @@ static int check_unused_folder(struct pawli_folder *folder)
         if (path[len - 1] == '/' || path[len - 1] == '\\')
             rc = pawli_folder_check_writable(path);
     }
+    if (rc == 0 && n_bytes > 0)
+        rc = pawli_folder_check_space(path, n_bytes);
     rc = explain_result(folder, "create files in", "", rc == PAWLI_FILE_MISSING ? PAWL_EURL : rc);
     local_rc = check_file_system(folder, path);
     free(path);
@@ -314,8 +351,10 @@ static int check_unused_folder(struct pawli_folder *folder)
 
 static int prepare_folder(struct pawli_folder *folder)
 {
-    int rc = explain_result(folder, "create", "", pawli_folder_create(folder->path));
+    int rc = check_root(folder);
 
+    if (rc == 0)
+        rc = explain_result(folder, "create", "", pawli_folder_create(folder->path));
     if (rc == 0)
         rc = check_file_system(folder, folder->path);
     if (rc == 0)
@@ -339,6 +378,7 @@ static int lock_state(struct pawli_folder *folder, struct locked_state *ret_lock
     if (rc == PAWLI_FILE_MISSING) {
         memcpy(state->boot_id, folder->boot.id, sizeof state->boot_id);
         rc = write_state(folder, ret_locked);
+        folder->is_new = rc == 0;
     }
     if (rc < 0)
         return rc;
@@ -382,10 +422,14 @@ void pawli_folder_init(struct pawli_folder *folder, const char *path)
     *folder = (struct pawli_folder){ .path = path,
                                      .clients = PAWLI_NO_FILE,
                                      .waiter_file = PAWLI_NO_FILE };
+    for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++)
+        folder->kept[i].file = PAWLI_NO_FILE;
 }
 
 void pawli_folder_destroy(struct pawli_folder *folder)
 {
+    for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++)
+        pawli_file_close(&folder->kept[i].file);
     pawli_file_close(&folder->waiter_file);
     pawli_file_close(&folder->clients);
 }
@@ -395,15 +439,15 @@ int pawli_folder_check(struct pawli_folder *folder)
     int rc = find_file(folder, STATE);
 
     if (rc == PAWLI_FILE_MISSING) {
-        rc = check_unused_folder(folder);
+        rc = check_location(folder, 0);
         return rc < 0 ? rc : identify_boot(folder);
     }
     return rc < 0 ? rc : reserve_revisions(folder, 0, 0);
 }
 
-static bool has_joined(const struct pawli_folder *folder)
+int pawli_folder_check_room(struct pawli_folder *folder)
 {
-    return folder->clients.handle != PAWLI_NO_FILE.handle;
+    return check_location(folder, ROOM_BYTES);
 }
 
 int pawli_folder_join(struct pawli_folder *folder)
@@ -477,8 +521,10 @@ struct pawli_waiter_id pawli_folder_register_waiter(struct pawli_folder *folder)
         return folder->waiter_id;
     pawli_file_close(&folder->waiter_file);
     id.tag = (uint32_t)(pawli_boot_ns() / PAWLI_NS_PER_US % UINT32_MAX) + 1;
+    /* The caller has a bucket locked, so in a crowd do not try every file. The steps grow, and
+     * differ between clients. */
     while ((rc = claim_waiter_file(folder, id)) == PAWL_EBUSY)
-        id.file_number++;
+        id.file_number += 1 + id.tag % (id.file_number / 8 + 1);
     folder->waiter_id = rc == 0 ? id : (struct pawli_waiter_id){ 0 };
     return folder->waiter_id;
 }
@@ -540,7 +586,7 @@ static bool decode_items(struct pawli_bucket *bucket)
 {
     const char *at = pawli_buf_data(&bucket->body), *end = at + pawli_buf_len(&bucket->body);
 
-    bucket->n_items = 0;
+    bucket->n_items = bucket->n_expired = 0;
     while ((size_t)(end - at) > ITEM_NUMBERS_SIZE) {
         struct pawli_item item;
 
@@ -553,6 +599,8 @@ static bool decode_items(struct pawli_bucket *bucket)
             return false;
         if (item.expires_ns > bucket->now_ns)
             bucket->items[bucket->n_items++] = item;
+        else
+            bucket->n_expired++;
     }
     return at == end;
 }
@@ -586,7 +634,13 @@ static void adopt_restarted_clock(struct pawli_bucket *bucket)
     bucket->revision++;
 }
 
-static int read_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket, size_t n_new)
+/* Returns the time on the clock that all clients of the folder share. */
+static int64_t machine_ns(const struct pawli_folder *folder)
+{
+    return pawli_boot_ns() - folder->boot.clock_offset_ns;
+}
+
+static int read_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket)
 {
     struct header header = { 0 };
     int rc = read_sealed(folder, bucket->file, bucket->name, &header.seal, sizeof header);
@@ -597,8 +651,12 @@ static int read_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket,
         return rc;
     if (rc == PAWLI_FILE_MISSING || header.body_len < 0 || header.body_len > BODY_MAX)
         return fail_damaged(folder, bucket->name);
+    /* Read the clock only now. With an earlier time, this process could renew an entry after
+     * another process has seen it expire and has taken the lock. */
+    bucket->now_ns = machine_ns(folder);
     body = pawli_buf_reserve(&bucket->body, len + 1);
-    bucket->items = malloc((len / ITEM_NUMBERS_SIZE + n_new + 1) * sizeof *bucket->items);
+    bucket->items =
+        malloc((len / ITEM_NUMBERS_SIZE + bucket->access.n_new + 1) * sizeof *bucket->items);
     if (body == NULL || bucket->items == NULL)
         return fail_out_of_memory(folder);
     rc = pawli_file_read(bucket->file, header.body_offset, body, len, &n_read);
@@ -646,43 +704,149 @@ static int write_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket
     return write_sealed(folder, bucket->file, bucket->name, &header.seal, sizeof header);
 }
 
-int pawli_bucket_begin(struct pawli_folder *folder, unsigned index, size_t n_new,
-                       struct pawli_bucket *ret_bucket)
+/* Reads a bucket without its file lock, and returns whether the result is valid. It is not if a
+ * write has interfered, or if an entry seems to have expired: a process that has the file locked
+ * may be renewing that entry in time. */
+static bool read_unlocked(struct pawli_folder *folder, struct pawli_bucket *bucket)
+{
+    if (read_bucket(folder, bucket) == 0 && bucket->n_expired == 0 &&
+        bucket->revision == bucket->saved_revision)
+        return true;
+    pawli_bucket_destroy(bucket);
+    bucket->n_items = 0;
+    return false;
+}
+
+/* ---- Opening and locking a bucket ---- */
+
+void pawli_bucket_set_in_use(struct pawli_folder *folder, unsigned index, bool is_in_use)
+{
+    if (is_in_use)
+        folder->kept[index].n_users++;
+    else if (--folder->kept[index].n_users == 0)
+        pawli_file_close(&folder->kept[index].file);
+}
+
+/* Opens bucket->file, or takes the file that is still open if the path still leads to it. Returns
+ * 0, PAWLI_FILE_MISSING or an error.
+ *
+ * After setuid() or chroot(), the path may be out of reach. The folder could then have been moved
+ * away or replaced without notice, so the open file must not grant any more locks. */
+static int open_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket)
+{
+    struct pawli_file *kept = &folder->kept[bucket->index].file;
+    int rc;
+
+    if (is_open(*kept)) {
+        rc = explain_result(folder, "open", bucket->name,
+                            pawli_file_check_path(*kept, folder->path, bucket->name));
+        if (rc == PAWLI_FILE_MISSING && check_root(folder) < 0)
+            rc = PAWL_ENOPERM;
+        if (rc < 0 && !bucket->access.grants_nothing)
+            return rc;
+        if (rc < 0 && pawli_file_is_deleted(*kept))
+            return PAWLI_FILE_MISSING;
+        if (rc != PAWLI_FILE_MISSING) {
+            bucket->file = *kept;
+            bucket->is_out_of_reach = rc < 0;
+            return 0;
+        }
+        pawli_file_close(kept);
+    }
+    rc = check_root(folder);
+    if (rc == 0)
+        rc = explain_result(folder, "open", bucket->name,
+                            pawli_file_open(folder->path, bucket->name, false, &bucket->file));
+    if (rc == 0 && folder->kept[bucket->index].n_users > 0 && pawli_files_may_stay_open())
+        *kept = bucket->file;
+    return rc;
+}
+
+/* Asks the waiters of all clients not to lock the bucket before `until_ns`. File locks have no
+ * queue, so in a crowd a holder might otherwise never get its turn. The request is only a hint. */
+static void request_priority(struct pawli_folder *folder, unsigned index, int64_t until_ns)
+{
+    (void)pawli_file_write(folder->clients, index * (int64_t)sizeof until_ns, &until_ns,
+                           sizeof until_ns);
+    folder->kept[index].has_priority = until_ns != 0;
+}
+
+static bool must_yield(const struct pawli_folder *folder, unsigned index)
+{
+    int64_t until_ns = 0, now_ns;
+    size_t len;
+
+    (void)pawli_file_read(folder->clients, index * (int64_t)sizeof until_ns, &until_ns,
+                          sizeof until_ns, &len);
+    now_ns = machine_ns(folder);
+    return until_ns > now_ns && until_ns <= now_ns + YIELD_NS; /* or it is from an earlier boot */
+}
+
+static int lock_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket)
+{
+    bool is_urgent = bucket->access.is_urgent;
+    int rc = !is_urgent && must_yield(folder, bucket->index) ? PAWL_EBUSY
+                                                             : pawli_file_lock(bucket->file, true);
+    struct header header = { 0 };
+
+    bucket->is_locked = rc == 0;
+    if (is_urgent && rc == PAWL_EBUSY)
+        request_priority(folder, bucket->index, machine_ns(folder) + YIELD_NS);
+    else if (is_urgent && folder->kept[bucket->index].has_priority)
+        request_priority(folder, bucket->index, 0);
+    /* If the file has just been written, the cause is not a stopped process. */
+    if (rc == PAWL_EBUSY &&
+        read_sealed(folder, bucket->file, bucket->name, &header.seal, sizeof header) == 0 &&
+        header.written_ns > machine_ns(folder) - PROGRESS_NS) {
+        (void)snprintf(folder->detail, sizeof folder->detail,
+                       "other processes are using %.140s/%s all the time; too many of them wait "
+                       "for its locks, or the machine is overloaded",
+                       folder->path, bucket->name);
+        return rc;
+    }
+    return explain_result(folder, "lock", bucket->name, rc);
+}
+
+int pawli_bucket_begin(struct pawli_folder *folder, unsigned index,
+                       struct pawli_bucket_access access, struct pawli_bucket *ret_bucket)
 {
     int rc = 0;
 
-    *ret_bucket = (struct pawli_bucket){ .file = PAWLI_NO_FILE };
+    *ret_bucket = (struct pawli_bucket){ .index = index, .access = access, .file = PAWLI_NO_FILE };
     name_bucket(index, ret_bucket->name);
-    if (n_new == 0 && !has_joined(folder))
+    if (access.n_new == 0 && !has_joined(folder))
         rc = find_file(folder, ret_bucket->name);
     if (rc == 0)
         rc = pawli_folder_join(folder);
     if (rc == 0)
-        rc = open_and_lock(folder, ret_bucket->name, false, &ret_bucket->file);
-    while (rc == PAWLI_FILE_MISSING && n_new > 0) {
+        rc = open_bucket(folder, ret_bucket);
+    while (rc == PAWLI_FILE_MISSING && access.n_new > 0) {
         rc = create_bucket(folder, ret_bucket->name);
         if (rc == 0)
-            rc = open_and_lock(folder, ret_bucket->name, false, &ret_bucket->file);
+            rc = open_bucket(folder, ret_bucket);
     }
     if (rc != 0)
         return rc == PAWLI_FILE_MISSING ? 0 : rc;
-    /* Read the clock only after locking the file. With an earlier time, this process could renew an
-     * entry after another process has seen it expire and has taken the lock. */
-    ret_bucket->now_ns = pawli_boot_ns() - folder->boot.clock_offset_ns;
-    return read_bucket(folder, ret_bucket, n_new);
+    if (access.only_reads && read_unlocked(folder, ret_bucket))
+        return 0;
+    rc = lock_bucket(folder, ret_bucket);
+    return rc < 0 ? rc : read_bucket(folder, ret_bucket);
 }
 
 int pawli_bucket_finish(struct pawli_folder *folder, struct pawli_bucket *bucket, int result)
 {
-    bool exists = bucket->file.handle != PAWLI_NO_FILE.handle;
-
-    if (result == 0 && exists && bucket->revision != bucket->saved_revision) {
-        if (bucket->revision > folder->ceiling)
+    if (result == 0 && bucket->is_locked && bucket->revision != bucket->saved_revision) {
+        /* Only the revision of a new item becomes a token. Renewals and releases therefore do not
+         * depend on the state file. */
+        if (bucket->access.n_new > 0 && bucket->revision > folder->ceiling)
             result = reserve_revisions(folder, bucket->revision, 0);
         if (result == 0)
             result = write_bucket(folder, bucket);
     }
-    unlock_and_close(&bucket->file);
+    if (bucket->is_locked)
+        pawli_file_unlock(bucket->file);
+    if (bucket->file.handle != folder->kept[bucket->index].file.handle)
+        pawli_file_close(&bucket->file);
     return result;
 }
 
@@ -690,4 +854,5 @@ void pawli_bucket_destroy(struct pawli_bucket *bucket)
 {
     pawli_buf_destroy(&bucket->body);
     free(bucket->items);
+    bucket->items = NULL;
 }

@@ -5,13 +5,14 @@
  *   it.
  * - pawl-state has the id of the boot in which the buckets were written, and the bounds of the
  *   revisions, which serve as fencing tokens. It is the only file that is flushed to disk.
- * - pawl-clients is empty. Every open client has a shared file lock on it.
+ * - Every open client has a shared file lock on pawl-clients. For each bucket, that file can have a
+ *   time until which a holder asks the other clients to leave the bucket alone.
  * - pawl-waiter-0, pawl-waiter-1 and so on show which waiters are alive. From its first wait on, a
  *   client keeps the first free one locked, so their number follows that of the running clients.
  * - pawl-new is the temporary name of a bucket that is being created.
  *
- * The buckets and pawl-state are read and written only under their exclusive file lock,
- * which a process keeps for one operation. No function waits for a file lock: it returns PAWL_EBUSY
+ * The buckets and pawl-state are written only under their exclusive file lock, which a process
+ * keeps for one operation. No function waits for a file lock: it returns PAWL_EBUSY
  * instead. After PAWL_EBUSY or any error, folder->detail has the explanation, and no entry has
  * changed. */
 #ifndef PAWLI_BACKEND_FILE_FOLDER_H
@@ -40,6 +41,8 @@ struct pawli_folder {
     /* The folder is on a container's own file system, so other containers do not see its locks.
      * Valid after pawli_folder_check() has succeeded. */
     bool is_private;
+    /* Becomes true when this client is the first to use the folder. The caller may reset it. */
+    bool is_new;
 
     /* Private to folder.c. */
     /* The file pawl-clients, with this client's shared lock. PAWLI_NO_FILE until
@@ -48,7 +51,25 @@ struct pawli_folder {
     struct pawli_file waiter_file; /* this client's pawl-waiter-N, or PAWLI_NO_FILE */
     struct pawli_waiter_id waiter_id;
     struct pawli_boot boot;
-    int64_t ceiling; /* revisions up to this one are reserved on disk, and need no further flush */
+    int64_t ceiling;  /* revisions up to this one are reserved on disk, and need no further flush */
+    uint64_t root_id; /* the process's root in which the path leads to the folder */
+    struct {
+        struct pawli_file file; /* open between operations if n_users > 0, or PAWLI_NO_FILE */
+        unsigned n_users;
+        bool has_priority; /* this client has asked the others to leave the bucket alone */
+    } kept[PAWLI_N_BUCKETS];
+};
+
+/* What an operation on a bucket does. */
+struct pawli_bucket_access {
+    /* How many items it may add. If 0, a missing file counts as empty and is not created. */
+    size_t n_new;
+    bool only_reads;
+    /* It only keeps or ends locks, and cannot lead to a grant. It may therefore use a file that is
+     * still open, even if this process can no longer check that the file is in the folder. */
+    bool grants_nothing;
+    /* It renews or releases a held lock, and so goes before the operations of waiters. */
+    bool is_urgent;
 };
 
 /* One queue entry in a bucket file. The strings belong to the bucket. Those of a new or changed
@@ -75,10 +96,15 @@ struct pawli_bucket {
     int64_t revision;
     struct pawli_item *items; /* the entries that have not expired, in creation order */
     size_t n_items;
+    bool is_out_of_reach; /* the file is still open, but may no longer be in the folder */
 
     /* Private to folder.c. */
     char name[PAWLI_BUCKET_NAME_SIZE];
+    unsigned index;
+    struct pawli_bucket_access access;
     struct pawli_file file;
+    bool is_locked;
+    size_t n_expired;
     int64_t saved_revision, body_offset, body_len;
     struct pawli_buf body;
 };
@@ -89,6 +115,8 @@ void pawli_folder_destroy(struct pawli_folder *folder);
 /* Checks that the folder is usable. If it already has pawl's state file, registers this client as
  * pawli_folder_join() does. Otherwise it creates nothing. */
 int pawli_folder_check(struct pawli_folder *folder);
+/* Checks that new files can be written to the folder, without creating any. */
+int pawli_folder_check_room(struct pawli_folder *folder);
 /* Registers this client in the folder. Creates and checks the folder, and discards the entries from
  * before a reboot. pawli_bucket_begin() calls this itself, unless the bucket file is missing and is
  * not to be created. */
@@ -107,11 +135,13 @@ bool pawli_folder_is_own_waiter(const struct pawli_folder *folder, struct pawli_
  * wrong after somebody has deleted the client's file, so it must never end a held lock. */
 bool pawli_folder_waiter_is_gone(const struct pawli_folder *folder, struct pawli_waiter_id id);
 
-/* Locks and reads a bucket file, and allocates room for `n_new` more items. If n_new is 0, a
- * missing file counts as empty and is not created. Call pawli_bucket_finish() and
- * pawli_bucket_destroy() even after an error. */
-int pawli_bucket_begin(struct pawli_folder *folder, unsigned index, size_t n_new,
-                       struct pawli_bucket *ret_bucket);
+/* Counts the locks that this client uses in a bucket. While there are any, the file stays open, so
+ * that they can be renewed and released even if the process can no longer open files. */
+void pawli_bucket_set_in_use(struct pawli_folder *folder, unsigned index, bool is_in_use);
+/* Reads a bucket file. Unless access.only_reads is set, the file is then locked. Call
+ * pawli_bucket_finish() and pawli_bucket_destroy() even after an error. */
+int pawli_bucket_begin(struct pawli_folder *folder, unsigned index,
+                       struct pawli_bucket_access access, struct pawli_bucket *ret_bucket);
 /* Saves the bucket if `result` is 0 and it has changed, and unlocks it. The items stay readable.
  * Returns `result` or an error. */
 int pawli_bucket_finish(struct pawli_folder *folder, struct pawli_bucket *bucket, int result);

@@ -8,9 +8,12 @@
 #include <stddef.h>
 #include <stdint.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sys/file.h>
+#include <sys/resource.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 #ifdef PAWLI_LINUX
 #include <endian.h>
@@ -20,7 +23,11 @@
 
 #include <pawl.h>
 
+#include "platform/platform.h"
+
 #define OPEN_FLAGS (O_RDWR | O_CLOEXEC | O_NOCTTY | O_NOFOLLOW | O_NONBLOCK)
+/* So many files may always stay open. More may use a third of the process's descriptors. */
+#define FEW_FILES 16
 
 static int result_of_errno(void)
 {
@@ -81,6 +88,29 @@ int pawli_folder_check_writable(const char *path)
     if (join_path(path, ".", folder) && faccessat(AT_FDCWD, folder, W_OK, AT_EACCESS) == 0)
         return 0;
     return errno == ENOENT ? PAWLI_FILE_MISSING : result_of_errno();
+}
+
+int pawli_folder_check_space(const char *path, uint64_t n_bytes)
+{
+    bool may_use_reserve = geteuid() == 0;
+    struct statvfs fs;
+
+    if (statvfs(path, &fs) != 0)
+        return result_of_errno();
+    /* A total of 0 means that the file system has no such limit, as with inodes on Btrfs. */
+    if ((fs.f_blocks == 0 ||
+         (uint64_t)(may_use_reserve ? fs.f_bfree : fs.f_bavail) * fs.f_frsize >= n_bytes) &&
+        (fs.f_files == 0 || fs.f_ffree > 0))
+        return 0;
+    errno = ENOSPC;
+    return PAWL_ENOSPACE;
+}
+
+uint64_t pawli_root_id(void)
+{
+    struct stat root;
+
+    return stat("/", &root) == 0 ? (uint64_t)root.st_dev << 32 ^ (uint64_t)root.st_ino : 0;
 }
 
 #ifdef PAWLI_LINUX
@@ -225,6 +255,65 @@ static void share_like_folder(int fd, const char *path)
     (void)fchmod(fd, (mode_t)(S_IRUSR | S_IWUSR | writers | writers << 1));
 }
 
+/* The descriptors of all open files, which a forked child must close. The child would otherwise
+ * share their locks, and keep them after its parent has died. fork() waits for the mutex, so it
+ * never sees a descriptor that is open but not listed. */
+static struct {
+    struct pawli_mutex mutex;
+    int *fds;
+    size_t n, capacity;
+} open_files = { .mutex = PAWLI_MUTEX_INIT };
+
+static void lock_open_files(void)
+{
+    pawli_mutex_lock(&open_files.mutex);
+}
+
+static void unlock_open_files(void)
+{
+    int error = errno;
+
+    pawli_mutex_unlock(&open_files.mutex);
+    errno = error;
+}
+
+static void close_files_in_child(void)
+{
+    while (open_files.n > 0)
+        (void)close(open_files.fds[--open_files.n]);
+    unlock_open_files();
+}
+
+static void watch_forks(void)
+{
+    pawli_at_fork(lock_open_files, unlock_open_files, close_files_in_child);
+}
+
+/* Like open(), but adds the descriptor to open_files. */
+static int open_listed(const char *path, int flags)
+{
+    static struct pawli_once once = PAWLI_ONCE_INIT;
+    int fd = -1;
+
+    pawli_once(&once, watch_forks);
+    lock_open_files();
+    if (open_files.n == open_files.capacity) {
+        size_t capacity = 2 * open_files.capacity + FEW_FILES;
+        int *fds = realloc(open_files.fds, capacity * sizeof *fds);
+
+        if (fds != NULL) {
+            open_files.fds = fds;
+            open_files.capacity = capacity;
+        }
+    }
+    if (open_files.n < open_files.capacity)
+        fd = open(path, flags, S_IRUSR | S_IWUSR);
+    if (fd >= 0)
+        open_files.fds[open_files.n++] = fd;
+    unlock_open_files();
+    return fd;
+}
+
 int pawli_file_open(const char *folder, const char *name, bool create, struct pawli_file *ret_file)
 {
     char path[PATH_MAX];
@@ -232,11 +321,11 @@ int pawli_file_open(const char *folder, const char *name, bool create, struct pa
 
     if (!join_path(folder, name, path))
         return result_of_errno();
-    fd = open(path, OPEN_FLAGS);
+    fd = open_listed(path, OPEN_FLAGS);
     if (fd < 0 && errno == ENOENT && !create)
         return PAWLI_FILE_MISSING;
     if (fd < 0 && errno == ENOENT) {
-        fd = open(path, OPEN_FLAGS | O_CREAT | O_EXCL, S_IRUSR | S_IWUSR);
+        fd = open_listed(path, OPEN_FLAGS | O_CREAT | O_EXCL);
         if (fd >= 0)
             share_like_folder(fd, folder);
         else if (errno == EEXIST)
@@ -248,9 +337,48 @@ int pawli_file_open(const char *folder, const char *name, bool create, struct pa
 
 void pawli_file_close(struct pawli_file *file)
 {
-    if (file->handle >= 0)
-        (void)close((int)file->handle);
+    if (file->handle < 0)
+        return;
+    lock_open_files();
+    for (size_t i = open_files.n; i-- > 0;) {
+        if (open_files.fds[i] == file->handle) {
+            open_files.fds[i] = open_files.fds[--open_files.n];
+            (void)close((int)file->handle);
+            break;
+        }
+    }
+    unlock_open_files();
     *file = PAWLI_NO_FILE;
+}
+
+bool pawli_files_may_stay_open(void)
+{
+    struct rlimit limit;
+    size_t n_open;
+
+    lock_open_files();
+    n_open = open_files.n;
+    unlock_open_files();
+    return n_open <= FEW_FILES ||
+           (getrlimit(RLIMIT_NOFILE, &limit) == 0 && n_open <= limit.rlim_cur / 3);
+}
+
+int pawli_file_check_path(struct pawli_file file, const char *folder, const char *name)
+{
+    char path[PATH_MAX];
+    struct stat opened, named;
+
+    if (!join_path(folder, name, path) || lstat(path, &named) != 0 ||
+        fstat((int)file.handle, &opened) != 0)
+        return errno == ENOENT || errno == ENOTDIR ? PAWLI_FILE_MISSING : result_of_errno();
+    return opened.st_dev == named.st_dev && opened.st_ino == named.st_ino ? 0 : PAWLI_FILE_MISSING;
+}
+
+bool pawli_file_is_deleted(struct pawli_file file)
+{
+    struct stat st;
+
+    return fstat((int)file.handle, &st) == 0 && st.st_nlink == 0;
 }
 
 /* Uses flock() rather than fcntl(). An fcntl() lock belongs to the whole process, so it would not

@@ -148,6 +148,25 @@ int pawli_folder_check_writable(const char *path)
     return is_missing(GetLastError()) ? PAWLI_FILE_MISSING : result_of_last_error();
 }
 
+int pawli_folder_check_space(const char *path, uint64_t n_bytes)
+{
+    wchar_t folder[PATH_LEN];
+    ULARGE_INTEGER available;
+
+    if (!join_path(path, "", folder) || !GetDiskFreeSpaceExW(folder, &available, NULL, NULL))
+        return result_of_last_error();
+    if (available.QuadPart >= n_bytes)
+        return 0;
+    SetLastError(ERROR_DISK_FULL);
+    return PAWL_ENOSPACE;
+}
+
+/* A Windows process cannot change its root. */
+uint64_t pawli_root_id(void)
+{
+    return 0;
+}
+
 /* Accepts only local drives. Windows reports mapped network drives, WSL's files and most shared
  * folders of virtual machines as remote, so these are rejected. */
 int pawli_folder_check_local(const char *path)
@@ -182,6 +201,39 @@ void pawli_file_close(struct pawli_file *file)
     if (handle_of(*file) != INVALID_HANDLE_VALUE)
         (void)CloseHandle(handle_of(*file));
     *file = PAWLI_NO_FILE;
+}
+
+/* On older versions of Windows, nobody can use the name of a deleted file while it is still open.
+ * And a Windows process does not run out of handles, so it can always open a file again. */
+bool pawli_files_may_stay_open(void)
+{
+    return false;
+}
+
+int pawli_file_check_path(struct pawli_file file, const char *folder, const char *name)
+{
+    BY_HANDLE_FILE_INFORMATION opened, named;
+    struct pawli_file other = PAWLI_NO_FILE;
+    int rc = pawli_file_open(folder, name, false, &other);
+
+    if (rc != 0)
+        return rc;
+    if (!GetFileInformationByHandle(handle_of(file), &opened) ||
+        !GetFileInformationByHandle(handle_of(other), &named))
+        rc = result_of_last_error();
+    else if (opened.dwVolumeSerialNumber != named.dwVolumeSerialNumber ||
+             opened.nFileIndexHigh != named.nFileIndexHigh ||
+             opened.nFileIndexLow != named.nFileIndexLow)
+        rc = PAWLI_FILE_MISSING;
+    pawli_file_close(&other);
+    return rc;
+}
+
+bool pawli_file_is_deleted(struct pawli_file file)
+{
+    BY_HANDLE_FILE_INFORMATION info;
+
+    return GetFileInformationByHandle(handle_of(file), &info) && info.nNumberOfLinks == 0;
 }
 
 int pawli_file_lock(struct pawli_file file, bool exclusive)

@@ -189,6 +189,23 @@ def test_full_disk_gives_a_clear_error(store):
     assert f"cannot write {store.path}/" in done.err and "No space left on device" in done.err
 
 
+@pytest.mark.parametrize("is_used", [False, True], ids=["new", "used"])
+@pytest.mark.parametrize(
+    "fill",
+    ['cat /dev/zero >"$0/filler"', 'for i in $(seq 20); do touch "$0/$i"; done', "true"],
+    ids=["blocks", "inodes", "free"],
+)
+def test_doctor_reports_a_full_disk(store, is_used, fill):
+    script = f"""mount -t tmpfs -o size=64k,nr_inodes=20 tmpfs "$0" || exit
+                 {'"$1" run k -- true' if is_used else ""}
+                 {fill}
+                 "$1" doctor"""
+    skip_unless_permitted(*PRIVATE_MOUNTS, "mount", "-t", "tmpfs", "tmpfs", str(store.folder))
+    report = run(store, *PRIVATE_MOUNTS, "sh", "-c", script, store.folder, PAWL).out
+    is_full = fill != "true"
+    assert ("No space left" in report, "writable" in report) == (is_full, not is_full), report
+
+
 DAMAGES = {
     "emptied": lambda data: b"",
     "zeroed": lambda data: bytes(len(data)),
