@@ -15,19 +15,20 @@ from typing import Any
 import pytest
 
 import stores
-from cases import BUILD, DIES_WITH_PARENT, await_true, skip_unless_permitted
+from cases import BUILD, DIES_WITH_PARENT, SOURCE, await_true, skip_unless_permitted
 from pawl_cli import BUSY, pawl, try_lock
 
 HOUR_MS = 3600000
 NO_WAIT = -2  # PAWL_NO_WAIT
 NOBODY = 65534
+SAME_BUCKET = "k88"  # as the lock "k"
 ENVIRONMENT = {
-    "PYTHONPATH": str(Path(__file__).parents[3] / "bindings/python"),
+    "PYTHONPATH": f"{SOURCE}/bindings/python",
     "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0",
 }
 # Runs each line of its input, and replies with "ok" or the exception.
 PROGRAM = """
-import os, pawl, resource, sys, threading, time, traceback
+import os, pawl, resource, sys, threading, time
 client = pawl.Client(sys.argv[1])
 
 def use_all_descriptors():
@@ -98,6 +99,8 @@ def store() -> Iterator[Any]:
 
 @pytest.fixture
 def program(store: Any) -> Iterator[Program]:
+    if os.environ.get("PAWL_SANITIZE"):
+        pytest.skip("Python cannot load an instrumented library")
     started = Program(store.url)
     with started.process:
         yield started
@@ -146,7 +149,9 @@ def test_holder_that_has_changed_notices_that_the_folder_was_deleted(
 def test_no_lock_is_granted_from_a_folder_that_was_moved_away(
     store: Any, program: Program, actor: Callable[..., Any], change: str
 ) -> None:
+    program.run(f"keeps_the_file_open = client.lock({SAME_BUCKET!r}).acquire()")
     jail = hold_and_change(store, program, change)
+    assert only_bucket(store)
     store.path.rename(store.folder / "moved")
     actor(store.url).hold("a", lease=HOUR_MS)
     program.attempt("held.release()")
