@@ -191,9 +191,6 @@ enum pawli_close_mode {
 };
 
 void pawli_socket_close(pawl_fd fd, enum pawli_close_mode mode);
-/* Returns true if the system error @error means that the peer has reset a connection that it had
- * accepted. Not available on Windows. */
-bool pawli_error_is_reset(int error);
 /* Duplicates the descriptor of a socket that another library has opened, and sets close-on-exec on
  * both. Returns -1 on failure. Not available on Windows. */
 pawl_fd pawli_socket_duplicate(pawl_fd fd);

@@ -110,11 +110,6 @@ int pawli_socket_check_connected(pawl_fd fd)
     return errno == ENOTCONN ? 0 : PAWL_ECONNECT;
 }
 
-bool pawli_error_is_reset(int error)
-{
-    return error == ECONNRESET || error == EPIPE;
-}
-
 static ptrdiff_t io_result(ssize_t n)
 {
     if (n >= 0)
