@@ -27,6 +27,9 @@ int pawli_last_error(void);
 /* Returns true if the system error @error means that a file does not exist, or that this user may
  * not open it. */
 bool pawli_error_is_bad_path(int error);
+/* Returns true if the system error @error means that the peer has reset a connection that it had
+ * accepted. Not available on Windows. */
+bool pawli_error_is_reset(int error);
 /* Writes the system's message for @error, and returns @ret_text. */
 const char *pawli_error_text(int error, char ret_text[PAWLI_ERROR_TEXT_LEN]);
 

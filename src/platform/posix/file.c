@@ -26,6 +26,11 @@ bool pawli_error_is_bad_path(int error)
     return error == ENOENT || error == EACCES;
 }
 
+bool pawli_error_is_reset(int error)
+{
+    return error == ECONNRESET || error == EPIPE;
+}
+
 const char *pawli_error_text(int error, char ret_text[PAWLI_ERROR_TEXT_LEN])
 {
 #ifdef __GLIBC__ /* glibc's strerror_r() returns the message, and might not fill the buffer */
