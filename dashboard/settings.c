@@ -14,7 +14,8 @@
 #include "common/options.h"
 #include "output/i18n.h"
 #include "output/message.h"
-#include "support/duration.h"
+#include "src/util/duration.h"
+#include "src/util/utf8.h"
 
 #define TOKEN_MIN 16
 #define TOKEN_MAX 256
@@ -73,19 +74,22 @@ long parse_count(const char *text, long max)
 
 static const char *read_token(const char *path)
 {
-    static char token[TOKEN_MAX + 2];
+    static char line[TOKEN_MAX + 5]; /* with a byte order mark, one byte too many, and the NUL */
     FILE *file = fopen(path, "re");
+    const char *token;
     size_t len = 0;
 
-    if (file == NULL || (fgets(token, sizeof token, file) == NULL && ferror(file)))
+    if (file == NULL || (fgets(line, sizeof line, file) == NULL && ferror(file)))
         exit_usage(_("cannot read the token file: %s"), strerror(errno));
     (void)fclose(file);
-    token[strcspn(token, "\r\n")] = '\0';
+    line[strcspn(line, "\r\n")] = '\0';
+    token = line + pawli_utf8_bom_size(line);
     while (isgraph((unsigned char)token[len]))
         len++;
     if (len < TOKEN_MIN || len > TOKEN_MAX || token[len] != '\0')
-        exit_usage(_("%s: the token must be %d to %d ASCII characters without spaces"), path,
-                   TOKEN_MIN, TOKEN_MAX);
+        exit_usage(
+            _("%s: the token must be %d to %d ASCII characters without spaces, saved as UTF-8"),
+            path, TOKEN_MIN, TOKEN_MAX);
     return token;
 }
 
@@ -103,7 +107,7 @@ static int64_t require_interval_ms(const char *name, const char *text)
 {
     int64_t interval_ms;
 
-    if (duration_parse(text, &interval_ms) != 0 || interval_ms < 100)
+    if (pawli_duration_parse(text, &interval_ms) != 0 || interval_ms < 100)
         exit_usage(_("%s is '%s'; expected a duration of at least 100ms"), name, text);
     return interval_ms;
 }

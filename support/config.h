@@ -1,13 +1,22 @@
-/* Reads configuration files made of "name = value" lines. A '#' at the start of a line or after
- * whitespace starts a comment. Values may be quoted. Sections and repeated names are errors. */
+/* Reads configuration files. A file is UTF-8, and each line is empty, a comment or a setting:
+ *
+ *     # comment
+ *     ; comment
+ *     name = value # comment
+ *     name = "any text" # comment; single quotes work too, and there are no escapes
+ *
+ * Whatever has a second plausible meaning is an error, because a misread store or prefix gives two
+ * holders of one lock. */
 #ifndef SUPPORT_CONFIG_H
 #define SUPPORT_CONFIG_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 struct config_entry {
     char *name;
     char *value; /* may be empty */
+    bool is_quoted;
     int line;
 };
 
@@ -19,7 +28,7 @@ struct config_file {
 };
 
 /* Reads @path. Returns 0, -EINVAL with syntax_error set, or another negative errno value. Call
- * config_file_free() in every case. Not thread-safe: inih's settings are global. */
+ * config_file_free() in every case. */
 int config_file_read(const char *path, struct config_file *ret_config);
 /* Like config_file_read(), but prints any error and exits with @status. */
 struct config_file config_file_read_or_exit(const char *path, int status);

@@ -54,6 +54,8 @@ PYTHON_LAYERS = [
     {"asgi", "django", "opentelemetry"},
 ]
 PROGRAMS = {"cli", "dashboard", "examples", "support"}
+# The modules of the library that support/meson.build compiles into the programs.
+SHARED_WITH_PROGRAMS = {"src/util/duration.h", "src/util/utf8.h"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}
 # Outside src/platform, the library includes only these headers in angle brackets.
 PORTABLE_HEADER = re.compile(
@@ -104,6 +106,8 @@ def library_may_include(path, header, quoted):
 
 
 def program_may_include(header):
+    if header in SHARED_WITH_PROGRAMS:
+        return True
     return "src/" not in header and not os.path.exists(os.path.join("src", header))
 
 

@@ -95,7 +95,7 @@ jobs:
       - run: |
           dnf install -y epel-release
           dnf install -y --enablerepo=crb findutils gcc git meson util-linux hiredis-devel \
-            inih-devel jansson-devel libmicrohttpd-devel libpq-devel openssl-devel sqlite-devel
+            jansson-devel libmicrohttpd-devel libpq-devel openssl-devel sqlite-devel
       - uses: actions/checkout@v4
       - run: ./dev build --no-tests && meson install -C build --no-rebuild
       - run: pawl run --url file:///tmp/locks job -- pawl-dashboard --version

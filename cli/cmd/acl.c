@@ -38,24 +38,6 @@ static const char *build_pattern(const char *prefix, const char *glob)
     return format_text("%.*s%s", (int)(out - escaped), escaped, glob);
 }
 
-/* Returns the percent-decoded value of the prefix parameter in @url, or "" if there is none. @url
- * must come from pawl_url_redact(), and is overwritten with the result. */
-static const char *take_url_prefix(char *url)
-{
-    const char *in = strstr(url, "prefix=");
-    char *out = url;
-
-    for (in = in != NULL ? strchr(in, '=') + 1 : ""; *in != '\0' && *in != '&'; out++) {
-        *out = *in++;
-        if (*out == '%' && strlen(in) >= 2) {
-            *out = (char)strtol((const char[]){ in[0], in[1], '\0' }, NULL, 16);
-            in += 2;
-        }
-    }
-    *out = '\0';
-    return url;
-}
-
 static void print_rule(const char *user, const char *prefix, bool for_operator)
 {
     const char *keys = build_pattern(prefix, "*"), *channels = build_pattern(prefix, "pawl:i:*");
@@ -82,7 +64,7 @@ int command_acl(int argc, char **argv)
 {
     const char *user = "pawl", *prefix;
     bool for_operator = false;
-    char *url;
+    const char *url;
     const struct option_spec specs[] = {
         { "user", OPTION_STRING, .variable = &user },
         { "operator", OPTION_FLAG, .variable = &for_operator },
@@ -99,8 +81,7 @@ int command_acl(int argc, char **argv)
     url = format_url(common_options.url);
     if (common_options.url != NULL && !store_is_redis())
         exit_usage(_("this command prints Redis ACL rules, but the store is %s"), url);
-    prefix =
-        common_options.client.prefix == NULL ? take_url_prefix(url) : common_options.client.prefix;
+    prefix = prefix_in_effect();
     if (strlen(prefix) >= PAWL_NAME_MAX)
         exit_usage("--prefix: %s", result_text(PAWL_ENAME));
     print_rule(user, prefix, for_operator);

@@ -22,8 +22,8 @@
 #include "output/format.h"
 #include "output/i18n.h"
 #include "output/message.h"
+#include "src/util/duration.h"
 #include "support/config.h"
-#include "support/duration.h"
 
 struct common_options common_options = { .client = { PAWL_SIZE } };
 
@@ -67,9 +67,9 @@ static bool was_given(const struct option_spec *setting)
 static int64_t parse_duration(const char *name, const char *text)
 {
     int64_t ms = 0;
-    int rc = duration_parse(text, &ms);
+    int rc = pawli_duration_parse(text, &ms);
 
-    if (rc == DURATION_NO_UNIT)
+    if (rc == PAWLI_DURATION_NO_UNIT)
         exit_usage(_("%s: '%s' has no unit: write %ss or %sms"), name, text, text, text);
     if (rc < 0)
         exit_usage(_("%s: '%s' is not a duration such as 500ms, 30s or 1h30m"), name, text);
@@ -278,6 +278,10 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
         exit_usage(_("%s: unknown setting"), where);
     if (value[0] == '\0')
         return;
+    /* In "prefix = shop: // production", the comment would silently become part of the prefix. */
+    if (field == &common_options.client.prefix && !entry->is_quoted && strchr(value, ' ') != NULL)
+        exit_usage(_("%s: start a comment with '#', and put a prefix with spaces in quotes"),
+                   where);
     if (setting->type == OPTION_DURATION) {
         int64_t ms = parse_duration(where, value);
 
@@ -290,6 +294,10 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
             exit_usage(_("%s: expected 'yes' or 'no', not '%s'"), where, value);
     } else if (*(const char **)field == NULL) {
         *(const char **)field = value;
+        if (field == &common_options.url)
+            common_options.sources.url = format_text("%s:%d", path, entry->line);
+        if (field == &common_options.client.prefix)
+            common_options.sources.prefix = format_text("%s:%d", path, entry->line);
     } else if ((field == &common_options.url || field == &common_options.client.prefix) &&
                common_options.config != NULL && !was_given(setting) &&
                strcmp(*(const char **)field, value) != 0) {
@@ -299,6 +307,17 @@ static void apply_config_entry(const char *path, const struct config_entry *entr
         print_notice(_("%s overrides the config file"),
                      field == &common_options.url ? "PAWL_URL" : "PAWL_PREFIX");
     }
+}
+
+/* Sets *@value from the environment @variable, unless the command line or an earlier call has set
+ * it. Sets *@source to whichever did. */
+static void use_variable(const char **value, const char **source, const char *option,
+                         const char *variable)
+{
+    if (*value == NULL && (*value = getenv_nonempty(variable)) != NULL)
+        *source = variable;
+    else if (*value != NULL && *source == NULL)
+        *source = option;
 }
 
 /* Returns the user's or the system's configuration file, or NULL if neither exists. */
@@ -323,13 +342,14 @@ static const char *default_config_path(void)
  * read: without the file's URL or prefix, pawl could take different locks than the other hosts. */
 static void load_config(void)
 {
-    const char *path =
-        common_options.config != NULL ? common_options.config : getenv_nonempty("PAWL_CONFIG");
+    const char *path = common_options.config;
     struct config_file *file = &common_options.config_file;
     int rc;
 
+    use_variable(&path, &common_options.sources.config, "--config", "PAWL_CONFIG");
     if (path == NULL)
         path = default_config_path();
+    common_options.config_path = path;
     if (path == NULL)
         return;
     rc = config_file_read(path, file);
@@ -356,10 +376,8 @@ void options_load_defaults(void)
     const char *in_url = find_url_password();
     struct pawl_client_options *client = &common_options.client, before;
 
-    if (common_options.url == NULL)
-        common_options.url = getenv_nonempty("PAWL_URL");
-    if (client->prefix == NULL)
-        client->prefix = getenv_nonempty("PAWL_PREFIX");
+    use_variable(&common_options.url, &common_options.sources.url, "--url", "PAWL_URL");
+    use_variable(&client->prefix, &common_options.sources.prefix, "--prefix", "PAWL_PREFIX");
     if (client->password_file == NULL && client->password_env == NULL && in_url == NULL)
         client->password_file = getenv_nonempty("PAWL_PASSWORD_FILE");
     if (common_options.audit == NULL)
@@ -383,8 +401,7 @@ void options_load_defaults(void)
         client->password_file = before.password_file;
         client->password_env = before.password_env;
     }
-    if (common_options.url == NULL)
-        common_options.url = getenv_nonempty("REDIS_URL");
+    use_variable(&common_options.url, &common_options.sources.url, "--url", "REDIS_URL");
     message_init(common_options.command, common_options.json, common_options.quiet);
     message_set_store(store_is_redis());
 }
@@ -397,6 +414,26 @@ bool store_is_redis(void)
 
     return strncmp(url, "redis", strlen("redis")) == 0 ||
            strncmp(url, "redlock", strlen("redlock")) == 0;
+}
+
+/* Looks at the redacted address too, which has the prefix as a percent-encoded parameter. */
+const char *prefix_in_effect(void)
+{
+    const char *option = common_options.client.prefix;
+    char *url = format_url(common_options.url), *out = url;
+    const char *in = strstr(url, "prefix=");
+
+    if (option != NULL && (option[0] != '\0' || in == NULL))
+        return option;
+    for (in = in != NULL ? strchr(in, '=') + 1 : ""; *in != '\0' && *in != '&'; out++) {
+        *out = *in++;
+        if (*out == '%' && strlen(in) >= 2) {
+            *out = (char)strtol((const char[]){ in[0], in[1], '\0' }, NULL, 16);
+            in += 2;
+        }
+    }
+    *out = '\0';
+    return url;
 }
 
 /* If @path is a pipe, such as <(command), copies its contents to an in-memory file and returns that

@@ -21,6 +21,12 @@ struct common_options {
     /* The program's own string options that the configuration file may also set, or NULL. */
     const struct option_spec *own_settings;
     struct config_file config_file; /* the parsed file; options that it has set point into it */
+    const char *config_path;        /* its path, or NULL if there is none */
+    /* Where these options came from: "--NAME", a variable's name or "FILE:LINE". NULL for a
+     * default. */
+    struct {
+        const char *url, *prefix, *config;
+    } sources;
 
     struct pawl_client_options client; /* prefix, credentials, TLS and timeouts */
     const char *url;
@@ -72,6 +78,8 @@ void options_finish(void);
 
 /* Returns true if the configured store is Redis: a single server, Sentinel, Cluster or Redlock. */
 bool store_is_redis(void);
+/* Returns the prefix of the options or of the store's address, or "". */
+const char *prefix_in_effect(void);
 
 /* Returns the options, such as --url and --prefix, that a suggested pawl command needs to reach the
  * same store. Each is preceded by a space. */

@@ -68,8 +68,9 @@ nothing else names a store. An empty value counts as unset in a variable, in the
 *--username*. But *--prefix ''* overrides the variable and the file, and selects the locks without a
 prefix.
 
-The file has "name = value" lines. The names are the long options above and "audit", each at most
-once. Flags take "yes" or "no". Values may be quoted, and "#" starts a comment.
+The file is UTF-8, with "name = value" lines. The names are the long options above and "audit", each
+at most once. Flags take "yes" or "no". A "#" after a space starts a comment. Quote a value that
+contains "#" or ";", and a prefix with spaces. *pawl doctor* shows the settings in effect.
 
 NO_COLOR disables color. LC_ALL, LC_MESSAGES, LANG and LANGUAGE select English or Chinese (UTF-8).
 

@@ -16,6 +16,7 @@
 #include "net/endpoint.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
+#include "util/duration.h"
 #include "util/text.h"
 
 #define COUNT(array) (sizeof(array) / sizeof((array)[0]))
@@ -169,20 +170,11 @@ static int64_t parse_foreign_timeout_ms(const struct pawli_url_param *param)
 
 static int parse_duration(const struct pawli_url_param *param, int64_t *value_ms)
 {
-    static const struct {
-        const char *suffix;
-        int ms;
-    } units[] = { { "ms", 1 }, { "s", 1000 }, { "m", 60000 }, { "h", 3600000 } };
-    size_t n_digits = strspn(param->value, PAWLI_DIGITS);
-    int64_t ms = pawli_text_is_word(param->value, "0") ? 0 : parse_foreign_timeout_ms(param);
+    int64_t ms = parse_foreign_timeout_ms(param);
 
-    for (size_t i = 0; i < COUNT(units) && n_digits > 0 && n_digits <= 10; i++)
-        if (pawli_text_is_word(param->value + n_digits, units[i].suffix))
-            ms = strtoll(param->value, NULL, 10) * units[i].ms;
-    if (ms < 0)
-        return pawli_url_error(
-            "%s must be a whole number with a unit (ms, s, m or h), such as 500ms",
-            param->given_name);
+    if (ms < 0 && pawli_duration_parse(param->value, &ms) < 0)
+        return pawli_url_error("%s must be a duration with a unit, such as 500ms, 1.5s or 1h30m",
+                               param->given_name);
     *value_ms = ms;
     return 0;
 }

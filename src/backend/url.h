@@ -70,8 +70,9 @@ void pawli_url_destroy(struct pawli_url *url);
 const char *pawli_endpoint_parse(char *host, uint16_t default_port,
                                  struct pawli_endpoint *endpoint);
 
+#define PAWLI_URL_ERROR "url: "
 /* Sets the error detail like printf(), and returns PAWL_EURL. */
-#define pawli_url_error(...) pawli_fail(PAWL_EURL, "url: " __VA_ARGS__)
+#define pawli_url_error(...) pawli_fail(PAWL_EURL, PAWLI_URL_ERROR __VA_ARGS__)
 
 /* Marks a parameter as known and returns its value, or NULL if it is absent. */
 const char *pawli_url_take(struct pawli_url *url, const char *name);

@@ -1,4 +1,4 @@
-/* Formats numbers, decodes untrusted text, and escapes it for log and error messages. */
+/* Formats numbers, and escapes untrusted text for log and error messages. */
 #ifndef PAWLI_UTIL_PRINTABLE_H
 #define PAWLI_UTIL_PRINTABLE_H
 
@@ -6,13 +6,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* Decodes one character and returns its size in bytes. Requires @len >= 1. Returns 0 if it is
- * truncated, overlong, a surrogate or above U+10FFFF (RFC 3629). */
-size_t pawli_utf8_read(const char *text, size_t len, uint32_t *ret_point);
-
-/* True for code points that are unsafe in a terminal or log: control characters, line separators
- * and bidirectional marks. */
-bool pawli_utf8_is_control(uint32_t point);
+#include "util/utf8.h"
 
 #define PAWLI_PRINTABLE_LEN 96
 

@@ -3,6 +3,7 @@
  * durations must survive formatting and parsing. Input: one argument per line.
  */
 #include "support/duration.h"
+#include "util/duration.h"
 #include "../../cli/output/message.h"
 #include "../../cli/common/options.h"
 #include "cli_exit.h"
@@ -17,13 +18,13 @@ static void check_duration(const char *text)
     int64_t ms = -1;
     int64_t again = -1;
 
-    if (duration_parse(text, &ms) < 0) {
+    if (pawli_duration_parse(text, &ms) < 0) {
         FUZZ_CHECK(ms == -1);
         return;
     }
-    FUZZ_CHECK(ms >= 0 && ms <= CENTURY_MS && strspn(text, "0123456789.mshd") == strlen(text));
+    FUZZ_CHECK(ms >= 0 && ms <= CENTURY_MS && strspn(text, "0123456789.mshdMSHD") == strlen(text));
     /* Formatting rounds down. */
-    FUZZ_CHECK(duration_parse(duration_text(ms, written, sizeof written), &again) == 0);
+    FUZZ_CHECK(pawli_duration_parse(duration_text(ms, written, sizeof written), &again) == 0);
     FUZZ_CHECK(again <= ms && again >= ms - ms / 2);
     (void)duration_text(-ms, written, sizeof written);
     FUZZ_CHECK(ms == 0 || written[0] == '-');

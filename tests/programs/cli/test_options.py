@@ -324,7 +324,7 @@ def test_config_accepts_bom_crlf_quotes_and_comments(redis, top):
     done = pawl(None, "run", "--config", path, "k", "--", "true")
     assert (done.code, done.err) == (0, ""), done
     with open(path, "w", encoding="ascii") as out:
-        out.write(f"url = {redis.url} # the one\nprefix = a#b: # not a comment in the middle\n")
+        out.write(f"url = {redis.url} # the one\nprefix = 'a#b:' # not a comment in quotes\n")
     done = pawl(
         None, "run", "--config", path, "k", "--", "sh", "-c", '"$0" ls -u $1', PAWL, redis.url
     )

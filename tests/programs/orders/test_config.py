@@ -88,3 +88,14 @@ def test_passwords_are_never_shown(start):
         + service.log.read_bytes()
         + Path(f"/proc/{service.pid}/cmdline").read_bytes()
     )
+
+
+def test_file_with_other_line_ends_and_comments(tmp_path):
+    file = tmp_path / "orders.conf"
+    file.write_bytes(b"# shop\rwait-ms = 100\rdb = shop.db\r")
+    printed = run("--config", file, "--print-config").stdout.splitlines()
+    assert {"wait-ms = 100 # file", "db = shop.db # file"} <= set(printed)
+    for line, cause in [("db = shop.db ; shared", "comment"), ("db = shop.db\u00a0", "invisible")]:
+        file.write_text(line, encoding="utf-8")
+        done = run("--config", file, "--print-config")
+        assert done.returncode == 2 and "orders.conf:1: " in done.stdout and cause in done.stdout
