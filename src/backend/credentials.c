@@ -1,6 +1,7 @@
 /* Reads the password for a store, and fetches it again when it may have been rotated. */
 #include "backend/credentials.h"
 
+#include <stdatomic.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -16,6 +17,7 @@
 #include "util/list.h"
 #include "util/text.h"
 #include "util/timers.h"
+#include "util/utf8.h"
 
 #define FILE_PASSWORD_MAX 65536
 #define FILE_POLL_NS (2000 * PAWLI_NS_PER_MS)
@@ -75,33 +77,54 @@ static void adopt_credentials(struct pawli_credentials *credentials, struct pawl
     credentials->current = *value;
     credentials->username = username;
     credentials->password = value->password;
+    atomic_store(&credentials->flaw, pawli_utf8_describe_flaw(value->password));
     *value = (struct pawl_credentials){ 0 };
 }
 
 /* ---- Files and the environment ---- */
 
+/* Tests whether the first line in the zero-filled buffer @line is UTF-16 or binary data. A NUL
+ * would cut the password short. */
+static bool is_not_text(const char *line, size_t size)
+{
+    size_t at = strcspn(line, "\r\n");
+
+    if (strncmp(line, "\xff\xfe", 2) == 0 || strncmp(line, "\xfe\xff", 2) == 0)
+        return true;
+    while (at < size && line[at] == '\0')
+        at++;
+    return at < size && line[at] != '\r' && line[at] != '\n';
+}
+
 static int load_file(const char *file, struct pawl_credentials *value)
 {
-    const size_t size = FILE_PASSWORD_MAX + 2; /* room for the NUL, and to detect a longer line */
-    char *line = calloc(1, size);
+    /* Leave room for a byte order mark, for the NUL, and to detect a longer line. */
+    const size_t size = FILE_PASSWORD_MAX + 5;
+    char *line = calloc(1, size), *password;
     char text[PAWLI_ERROR_TEXT_LEN];
+    const char *problem = NULL;
     size_t len;
     int rc;
 
     if (line == NULL)
         return PAWL_ENOMEM;
     rc = pawli_read_first_line(file, line, size);
-    len = strcspn(line, "\r\n");
-    line[len] = '\0';
-    if (rc == 0 && len > 0 && len <= FILE_PASSWORD_MAX) {
-        value->password = strdup(line);
+    password = line + pawli_utf8_bom_size(line);
+    len = strcspn(password, "\r\n");
+    if (rc < 0)
+        problem = pawli_error_text(pawli_last_error(), text);
+    else if (is_not_text(line, size))
+        problem = "it is UTF-16 or binary data; save it as UTF-8";
+    else if (len == 0)
+        problem = "its first line is empty";
+    else if (len > FILE_PASSWORD_MAX)
+        problem = "its first line is longer than 64 KiB";
+    if (problem == NULL) {
+        password[len] = '\0';
+        value->password = strdup(password);
         rc = value->password != NULL ? 0 : PAWL_ENOMEM;
     } else {
-        pawli_set_detail("password_file=%.120s: %s", file,
-                         rc < 0     ? pawli_error_text(pawli_last_error(), text)
-                         : len == 0 ? "its first line is empty"
-                                    : "its first line is longer than 64 KiB");
-        rc = rc < 0 ? rc : PAWL_ESECRET;
+        rc = pawli_fail(rc < 0 ? rc : PAWL_ESECRET, "password_file=%.120s: %s", file, problem);
     }
     explicit_bzero(line, size);
     free(line);

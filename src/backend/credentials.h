@@ -29,6 +29,9 @@ struct pawli_credentials {
      * callback has not supplied a password yet. */
     const char *password;
     unsigned version; /* changes when open connections should authenticate again */
+    /* What may explain a rejection of the password, such as "is in quotes", or NULL. Such a
+     * password can be right, so it is not refused. Any thread may read this member. */
+    _Atomic(const char *) flaw;
 
     /* The caller sets the next four members before pawli_credentials_start(). */
     struct pawli_loop *loop;

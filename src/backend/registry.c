@@ -1,14 +1,20 @@
 /* Lists the backends, and finds the one that an address belongs to. */
 #include <stdbool.h>
 #include <stddef.h>
+#include <stdint.h>
+#include <stdio.h>
 #include <string.h>
+
+#include <pawl.h>
 
 #include "backend/backend.h"
 #include "backend/scheme.h"
 #include "backend/url.h"
 #include "backends.h"
+#include "core/result.h"
 #include "platform/libc.h"
 #include "util/text.h"
+#include "util/utf8.h"
 
 #ifdef PAWL_WITH_ETCD
 #define ETCD_BACKEND (&pawli_etcd_backend)
@@ -93,7 +99,7 @@ static int fail_unknown_scheme(const char *text)
     return pawli_url_error("unknown scheme; use one of%s (docs/urls.md lists more)", names);
 }
 
-int pawli_url_parse(struct pawli_url *url, const char *text)
+static int parse_for_store(struct pawli_url *url, const char *text)
 {
     bool is_url = is_meant_as_url(text);
 
@@ -109,6 +115,26 @@ int pawli_url_parse(struct pawli_url *url, const char *text)
     }
     *url = (struct pawli_url){ 0 };
     return fail_unknown_scheme(text);
+}
+
+int pawli_url_parse(struct pawli_url *url, const char *text)
+{
+    int rc = parse_for_store(url, text);
+    const char *flaw = rc == PAWL_EURL ? pawli_utf8_describe_flaw(text) : NULL;
+    uint32_t invisible =
+        rc == 0 ? pawli_utf8_find_invisible(url->without_secrets, url->text_len) : 0;
+    char rule[PAWLI_DETAIL_LEN];
+
+    /* In a folder, a path or a database name, the character would silently select other locks. */
+    if (invisible != 0)
+        return pawli_url_error("it contains the invisible character U+%04X; remove it, or "
+                               "percent-encode it in a URL",
+                               (unsigned)invisible);
+    if (flaw == NULL)
+        return rc;
+    /* The broken rule alone would mislead, because the address seems to follow it. */
+    (void)snprintf(rule, sizeof rule, "%s", pawl_error_detail() + strlen(PAWLI_URL_ERROR));
+    return pawli_url_error("it %s; %s", flaw, rule);
 }
 
 const struct pawli_backend *pawli_backend_for(const struct pawli_url *url)

@@ -285,9 +285,14 @@ void pawli_operation_end(struct pawli_operation *op, int result, const char *det
 
 int pawli_operation_result(const struct pawli_operation *op)
 {
+    const char *detail, *flaw;
+
     if (op->result >= 0)
         return pawli_status(op->result);
-    return pawli_fail_text(op->result, op->detail != NULL ? op->detail : pawl_strerror(op->result));
+    detail = op->detail != NULL ? op->detail : pawl_strerror(op->result);
+    flaw = op->result == PAWL_EAUTH ? atomic_load(&op->client->credentials.flaw) : NULL;
+    return flaw != NULL ? pawli_fail(op->result, "the password %s; %s", flaw, detail)
+                        : pawli_fail_text(op->result, detail);
 }
 
 /* Ends an operation with @result when its caller cancels it or times out. Also posts its cancel
