@@ -51,6 +51,7 @@ static const struct {
 };
 
 static struct {
+    json_t *settings;
     json_t *findings;
     json_t *last;
     const char *section;
@@ -100,6 +101,35 @@ __attribute__((format(printf, 1, 2))) static void report_fix(const char *format,
         (void)printf("      -> %s\n", text);
 }
 
+/* Reports a setting that is in effect. @value is NULL if there is none, and @source is NULL for a
+ * default. */
+static void report_setting(const char *id, const char *label, const char *value, const char *source)
+{
+    const char *text = value != NULL ? format_name(value, strlen(value)) : NULL;
+    const char *from = source != NULL ? format_name(source, strlen(source)) : NULL;
+
+    (void)json_object_set_new(
+        report.settings, id,
+        json_pack("{s:s?,s:s}", "value", text, "source", from != NULL ? from : "default"));
+    if (!common_options.json)
+        (void)printf("  %s: %s (%s)\n", label, text != NULL ? text : _("none"),
+                     from != NULL ? format_text(_("from %s"), from) : _("default"));
+}
+
+/* Reports the settings that must agree on all hosts, or their locks do not exclude each other. */
+static void report_settings(void)
+{
+    const char *prefix = prefix_in_effect();
+    bool is_in_url = prefix[0] != '\0' && prefix != common_options.client.prefix;
+
+    report_section("settings", _("Settings"));
+    report_setting("store", _("store"), format_url(common_options.url), common_options.sources.url);
+    report_setting("prefix", _("prefix"), prefix[0] != '\0' ? prefix : NULL,
+                   is_in_url ? common_options.sources.url : common_options.sources.prefix);
+    report_setting("config", _("config file"), common_options.config_path,
+                   common_options.sources.config);
+}
+
 static const char *translate_finding(const struct pawl_finding *finding)
 {
     const char *text = "", *rest = i18n_translate(finding->format), *slot;
@@ -140,14 +170,15 @@ static int report_finish(void)
     enum level worst = report.worst;
 
     if (common_options.json)
-        json_print(
-            json_pack("{s:s,s:O}", "worst", levels[worst].json_name, "findings", report.findings));
+        json_print(json_pack("{s:s,s:O,s:O}", "worst", levels[worst].json_name, "settings",
+                             report.settings, "findings", report.findings));
     else if (worst >= LEVEL_WARN)
         (void)printf(_("\nResult: %s\n"), i18n_translate(levels[worst].label));
     else if (worst == LEVEL_SKIPPED)
         (void)printf("\n%s\n", _("Result: no problem found, but some checks could not be run"));
     else
         (void)printf("\n%s\n", _("Result: all checks passed"));
+    json_decref(report.settings);
     json_decref(report.findings);
     return worst == LEVEL_FAIL ? 2 : worst == LEVEL_WARN;
 }
@@ -651,7 +682,9 @@ int command_doctor(int argc, char **argv)
     if (argc - optind > 1)
         exit_usage(_("expected at most one lock name"));
     options_finish();
+    report.settings = json_object();
     report.findings = json_array();
+    report_settings();
     if (symptom != NULL) {
         report_section("symptom", _("Symptom"));
         report_add(LEVEL_INFO, symptom, "%s", causes);

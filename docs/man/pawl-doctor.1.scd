@@ -10,7 +10,8 @@ pawl doctor [OPTION...] [NAME]
 
 # DESCRIPTION
 
-Check the store and suggest fixes. With NAME, also check the holder, renewals and deadlocks.
+Show the store, prefix and config file in effect, and where each came from. Check the store and
+suggest fixes. With NAME, also check the holder, renewals and deadlocks.
 The exit code is 0 if all checks pass, 1 for warnings and 2 for failures.
 
 # OPTIONS
@@ -25,8 +26,8 @@ The exit code is 0 if all checks pass, 1 for warnings and 2 for failures.
 	Do not write temporary probe keys.
 
 *--json*
-	Print the findings as JSON: {worst, findings}. Each finding has step, id, severity,
-	message and fix. A finding about the store also has server.
+	Print {worst, settings, findings}. The settings store, prefix and config each have value and
+	source. Each finding has step, id, severity, message and fix, and for the store also server.
 
 # EXAMPLES
 
