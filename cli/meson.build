@@ -39,6 +39,7 @@ cli_sources = cli_shared_sources + files(
   'cmd/list.c',
   'cmd/show.c',
   'cmd/verify.c',
+  'common/hold_buckets.c',
   'common/lock_request.c',
   'common/start_record.c',
   'common/turn.c',

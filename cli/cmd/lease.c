@@ -15,6 +15,7 @@
 #include <pawl_admin.h>
 
 #include "cmd/commands.h"
+#include "common/hold_buckets.h"
 #include "common/lock_info.h"
 #include "common/options.h"
 #include "output/format.h"
@@ -174,45 +175,40 @@ static int print_recommendation(struct hold_histogram *h)
     return EXIT_OK;
 }
 
-/* Reads hold times from the first histogram named *_hold_seconds in a file of Prometheus metrics.
- * Each hold is taken to last as long as the upper bound of its bucket. For the +Inf bucket, the
- * largest finite bound is used. */
-static void read_metrics(const char *path, struct hold_histogram *h)
+/* Reads hold times from a file of Prometheus metrics, and returns an exit code. Each hold is taken
+ * to last as long as the upper bound of its bucket. For the +Inf bucket, the largest finite bound
+ * is used. */
+static int read_metrics(const char *path, struct hold_histogram *h)
 {
-    FILE *file = strcmp(path, "-") != 0 ? fopen(path, "re") : stdin;
-    char *line = NULL;
-    size_t size = 0;
-    char metric_name[128] = "";
-    long long before = 0;
-    int64_t longest = 0; /* the largest finite bucket bound so far, in ms */
+    struct hold_buckets metrics = hold_buckets_read(path);
+    size_t n_longer = 0;
+    double counted = 0, longest_s = 0; /* in the current series */
 
-    if (file == NULL)
-        exit_usage(_("cannot read %s"), path);
-    while (getline(&line, &size, file) >= 0) {
-        const char *le = strstr(line, "le=\"");
-        const char *value = strrchr(line, ' ');
-        double bound;
-        long long n;
+    for (size_t i = 0; i < metrics.n; i++) {
+        const struct hold_bucket *bucket = &metrics.buckets[i];
 
-        if (strstr(line, "_hold_seconds_bucket{") == NULL || le == NULL || value == NULL)
+        if (i > 0 && strcmp(bucket->series, bucket[-1].series) != 0)
+            counted = longest_s = 0;
+        if (isfinite(bucket->bound_s))
+            longest_s = bucket->bound_s;
+        if (bucket->count <= counted)
             continue;
-        if (metric_name[0] == '\0')
-            (void)snprintf(metric_name, sizeof metric_name, "%.*s", (int)strcspn(line, "{"), line);
-        if (strncmp(line, metric_name, strlen(metric_name)) != 0)
-            continue;
-        bound = strtod(le + 4, NULL);
-        n = strtoll(value, NULL, 10);
-        if (n < before)
-            before = 0; /* bucket counts are cumulative, so a lower count starts a new series */
-        if (isfinite(bound))
-            longest = (int64_t)(bound * 1000);
-        if (n > before)
-            add_holds(h, longest, (size_t)(n - before));
-        /* The +Inf bucket ends a series, so the cumulative count starts at 0 again after it. */
-        before = isfinite(bound) ? n : 0;
+        if (!isfinite(bucket->bound_s))
+            n_longer += (size_t)(bucket->count - counted);
+        add_holds(h, (int64_t)(longest_s * 1000 + 0.5), (size_t)(bucket->count - counted));
+        counted = bucket->count;
     }
-    free(line);
-    (void)fclose(file);
+    hold_buckets_free(&metrics);
+    if (n_longer > 0)
+        print_notice(
+            _("%zu holds exceeded the largest bucket, so the recommendation may be too low"),
+            n_longer);
+    if (h->n > 0)
+        return EXIT_OK;
+    print_error(
+        _("%s: no holds in a histogram named pawl_lock_hold_duration_seconds or *_hold_seconds"),
+        path);
+    return EXIT_NO;
 }
 
 int command_lease(int argc, char **argv)
@@ -235,7 +231,7 @@ int command_lease(int argc, char **argv)
         exit_usage(_("expected one lock name or pattern, or --metrics FILE"));
     if (metrics != NULL) {
         options_load_defaults();
-        read_metrics(metrics, &holds);
+        rc = read_metrics(metrics, &holds);
     } else {
         options_finish();
         rc = sample_hold_times(argv[optind], for_ms, every_ms, &holds);

@@ -22,7 +22,8 @@ The lease is 2 to 3 times the P99, but at most 30s: automatic renewal covers lon
 	Polling interval (default: 200ms).
 
 *--metrics FILE*
-	Read Prometheus metrics instead of sampling; - is stdin.
+	Read Prometheus metrics instead of sampling; - is stdin. The histogram is
+	pawl\_lock\_hold\_duration\_seconds of .NET and Python, or a name that ends in \_hold\_seconds.
 
 # EXAMPLES
 
