@@ -1,14 +1,16 @@
 /* Formats log lines and writes each with one system call. */
 #include "log.h"
 
-#include <ctype.h>
 #include <poll.h>
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <string.h>
 #include <strings.h>
 #include <time.h>
 #include <unistd.h>
+
+#include "src/util/utf8.h"
 
 static const char *const level_names[] = { "ERROR", "WARN", "INFO", "DEBUG" };
 static const char *log_name = "-";
@@ -48,6 +50,25 @@ static bool try_write(enum log_level level, const char *message)
                    level_names[level], log_name, message) > 0;
 }
 
+/* Replaces each control character and each byte of invalid UTF-8 by '?'. */
+static void replace_controls(char *text)
+{
+    const char *end = text + strlen(text);
+    char *out = text;
+
+    while (text < end) {
+        uint32_t point;
+        size_t n = pawli_utf8_read(text, (size_t)(end - text), &point);
+
+        if (n == 0 || pawli_utf8_is_control(point))
+            *out++ = '?';
+        else
+            out = (char *)memmove(out, text, n) + n;
+        text += n > 0 ? n : 1;
+    }
+    *out = '\0';
+}
+
 void log_line(enum log_level level, const char *format, ...)
 {
     static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
@@ -60,9 +81,7 @@ void log_line(enum log_level level, const char *format, ...)
     va_start(args, format);
     (void)vsnprintf(message, sizeof message, format, args);
     va_end(args);
-    for (char *p = message; *p != '\0'; p++)
-        if (iscntrl((unsigned char)*p))
-            *p = '?';
+    replace_controls(message);
     pthread_mutex_lock(&mutex);
     if (n_dropped > 0) {
         (void)snprintf(note, sizeof note, "%u log lines were dropped", n_dropped);

@@ -3,6 +3,7 @@
 #include "order.h"
 
 #include <ctype.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -43,13 +44,38 @@ static bool reject_field(json_t *problem, const char *name, const json_t *value,
     return false;
 }
 
+/* Tests for U+0080 to U+009F. id_copy() allows these control characters, so that a stored order
+ * that has them can be read. */
+static bool has_c1_control(const char *id)
+{
+    for (const char *at = id; (at = strchr(at, 0xc2)) != NULL; at++)
+        if ((unsigned char)at[1] < 0xa0)
+            return true;
+    return false;
+}
+
+/* Tests whether GET /api/order/ID reaches the order. Routes ignore a trailing slash, and clients
+ * and proxies resolve the segments "." and "..". */
+static bool check_addressable(json_t *root, const char *id, json_t *problem)
+{
+    char path[ID_SIZE + 2];
+
+    (void)snprintf(path, sizeof path, "/%s/", id);
+    if (id[strlen(id) - 1] != '/' && strcasecmp(id, "submit") != 0 && strstr(path, "/./") == NULL &&
+        strstr(path, "/../") == NULL)
+        return true;
+    return reject_field(problem, "orderId", get_field(root, "orderId"),
+                        "an id other than 'submit', without a final '/' or a segment '.' or '..'");
+}
+
 /* The field is optional if @id already holds a default. */
 static bool read_id(json_t *root, const char *name, char id[ID_SIZE], json_t *problem)
 {
     json_t *value = get_field(root, name);
 
     if (value == NULL ? id[0] != '\0'
-                      : id_copy(id, json_string_value(value), json_string_length(value)))
+                      : id_copy(id, json_string_value(value), json_string_length(value)) &&
+                            !has_c1_control(id))
         return true;
     return reject_field(problem, name, value,
                         "a string of 1 to 128 bytes without control characters");
@@ -84,6 +110,7 @@ enum outcome order_parse(const char *body, size_t len, struct order *ret_order, 
     }
     *ret_order = (struct order){ .sku = "default" };
     bool valid = read_id(root, "orderId", ret_order->id, problem) &&
+                 check_addressable(root, ret_order->id, problem) &&
                  read_id(root, "userId", ret_order->user_id, problem) &&
                  read_id(root, "sku", ret_order->sku, problem) &&
                  read_quantity(root, &ret_order->quantity, problem);

@@ -22,7 +22,7 @@ struct order {
     int64_t created_us;
 };
 
-/* Copies @text if it is a valid id: 1 to 128 bytes of UTF-8 without control characters. */
+/* Copies @text if it is a valid id: 1 to 128 bytes of UTF-8 without ASCII control characters. */
 bool id_copy(char id[ID_SIZE], const char *text, size_t len);
 
 /* Parses a request body. On BAD_JSON or BAD_FIELD, adds the explanation to the object @problem. */

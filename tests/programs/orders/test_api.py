@@ -1,8 +1,10 @@
 """Request parsing, replies, the OpenAPI document and the demo page."""
 
+import contextlib
 import json
 import os
 import re
+import sqlite3
 import urllib.parse
 
 import jsonschema
@@ -52,6 +54,30 @@ def test_invalid_field_is_named(start):
             assert (reply.outcome, reply.json["field"]) == ("400 bad_field", field), value
             assert "expected" in reply.json["detail"]
     assert service.stock() == 100
+
+
+def test_every_accepted_id_can_be_read_back(start):
+    service = start()
+    for order in ["a/", "/", "submit", "SUBMIT", ".", "..", "a/../b", "a\u009b1m", "a\u0085"]:
+        reply = service.submit(order)
+        assert (reply.outcome, reply.json.get("field")) == ("400 bad_field", "orderId"), order
+    for order in ["a", "/a", "submit/1", "submitted", "...", "a.b/c", "%2F", "£1", "订单/1"]:
+        assert service.submit(order).outcome == "created"
+        path = "/api/order/" + urllib.parse.quote(order, safe="")
+        assert service.get(path).json["orderId"] == order
+
+
+def test_stored_order_with_a_c1_control_stays_readable(start, tmp_path):
+    service = start(f"--db={tmp_path}/old.db")
+    with contextlib.closing(sqlite3.connect(tmp_path / "old.db")) as db, db:
+        db.execute("INSERT INTO orders VALUES (?, 'u', 'default', 1, 1, 'old', 1)", ["a\u0085"])
+    assert service.get("/api/order/a%C2%85").json["orderId"] == "a\u0085"
+
+
+def test_log_has_no_line_separators_or_direction_marks(start):
+    service = start()
+    assert service.submit("订单\u2028a\u202eb").outcome == "created"
+    await_true(lambda: "订单?a?b" in service.log.read_text(encoding="utf-8"), "the log line")
 
 
 def test_replies_match_the_openapi_document(start):
