@@ -386,7 +386,7 @@ class Connector:
                 check(native.ECLOSED)
             connection = Connection(self._url, self._options, self._credentials)
             finalizer: Any = weakref.finalize(self, connection.close_soon)
-            # At the interpreter's exit, _close_all() closes the connection instead, without
+            # At the interpreter's exit, _CloseAtExit closes the connection instead, without
             # reporting a loss to the holders.
             finalizer.atexit = False
             if self._connections.setdefault(key, connection) is not connection:
@@ -399,7 +399,23 @@ class Connector:
             connection.close()
 
 
-@atexit.register
-def _close_all() -> None:
-    for connection in _open.copy():
-        connection.close(exiting=True)
+class _CloseAtExit:
+    """Closes all clients after every atexit hook has run, so that any hook can still use locks.
+
+    atexit runs the newest hook first, so pawl cannot register the last one. But atexit drops its
+    references to the hooks only after it has run them all, and before the interpreter stops other
+    threads. Closing any later is unsafe, because libpawl's threads call back into Python.
+    """
+
+    _is_due = False  # stays false if the hooks are only cleared, as in a child of multiprocessing
+
+    def __call__(self) -> None:
+        self._is_due = True
+
+    def __del__(self) -> None:
+        if self._is_due:
+            for connection in _open.copy():
+                connection.close(exiting=True)
+
+
+atexit.register(_CloseAtExit())

@@ -354,6 +354,28 @@ entered.wait()
     assert '"report" is still held at shutdown' in output
 
 
+@pytest.mark.parametrize(
+    "register",
+    ["atexit.register(finish)", "weakref.finalize(sys, finish)"],
+    ids=["hook", "finalizer"],
+)
+def test_exit_code_that_was_registered_before_the_import_can_use_locks(redis, register):
+    program = f"""
+import atexit, sys, weakref
+def finish():
+    handle.release()
+    with client.lock("last"):
+        print("finished")
+{register}
+import pawl
+client = pawl.Client({redis.url!r}, wait=20)
+handle, forgotten = client.lock("k").acquire(), client.lock("forgotten").acquire()
+"""
+    output = run_python("-c", program)
+    assert "finished" in output and '"forgotten" is still held at shutdown' in output
+    assert redis("EXISTS", "k", "last") == 0
+
+
 def test_signal_handler_can_close_the_client_during_a_call(redis):
     redis.kill()
     run_python(
