@@ -43,6 +43,11 @@ class Body:
         self._is_chunked = is_chunked
 
     @property
+    def is_at_known_end(self) -> bool:
+        """Whether the client needs no further byte, and no end marker, to have the whole body."""
+        return self._length is not None and self.sent_bytes == int(self._length)
+
+    @property
     def looks_incomplete(self) -> bool:
         """Whether the client would see the body as incomplete if the connection closed now."""
         return self._is_chunked if self._length is None else self.sent_bytes < int(self._length)

@@ -1,5 +1,6 @@
 """Middleware for FastAPI and Starlette."""
 
+import asyncio
 import inspect
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
@@ -11,6 +12,10 @@ from ._hold import logging_late_loss
 from ._http import CONTENT_TYPE, HANDLED, Body, response_body
 
 __all__ = ["ErrorMiddleware"]
+
+# How long a finished response waits for the release of the request's locks. The limit keeps the
+# client from waiting for background tasks, which run before a dependency releases its lock.
+_RELEASE_TIMEOUT_S = 0.5
 
 
 class ErrorMiddleware:
@@ -43,6 +48,7 @@ class ErrorMiddleware:
                     raise response.loss
             finally:
                 await request.close_async()
+                await response.flush()
         except Exception as raised:
             # Prefer the loss that send() raised, because Starlette can replace it with another
             # exception.
@@ -95,6 +101,9 @@ class _Response:
     that case, the headers are held back until the first part of the body. A server may buffer the
     headers, so aborting after them could close the connection before the first byte, and clients
     would then send the request again.
+
+    The end of the response is held back until the release too. Otherwise the client's next request
+    could find the lock busy.
     """
 
     has_started = False
@@ -103,24 +112,62 @@ class _Response:
     loss: LockLost | None = None
     # None for an error response (status 400 or above), which a lost lock does not interrupt.
     _body: Body | None = None
-    _start: Any = None  # the message with the headers, until it is sent
+    _start: Any = None  # the message with the headers, until it is queued
+    _late_flush: asyncio.Task[None] | None = None
+    _is_overdue = False  # _late_flush has begun to send
 
     def __init__(self, scope: Any, request: _request.RequestScope, send: Any) -> None:
         self._scope, self._request, self._send = scope, request, send
+        self._queue: list[Any] = []
 
     async def send(self, message: Any) -> None:
         if message["type"] == "http.response.start" and not self.has_started:
             self._begin(message)
             self._check()
             if not self._request.uses_locks:
-                await self._send_start()
+                self._queue_start()
+                await self.flush()
             return
         self._check()
-        await self._send_start()
-        await self._send(message)
+        self._queue_start()
+        self._queue.append(message)
         if self._body:
             self._body.sent_bytes += len(message.get("body", b""))
         self.has_ended = self.has_started and not message.get("more_body")
+        if not self._holds_back(message):
+            await self.flush()
+
+    def _holds_back(self, message: Any) -> bool:
+        """Return whether the message would complete the response while a lock is still held."""
+        if message["type"] not in ("http.response.body", "http.response.pathsend"):
+            return False
+        if not self.has_started or self._late_flush or not self._request.uses_locks:
+            return False
+        if not self.has_ended:
+            return bool(self._body and self._body.is_at_known_end)
+        if asyncio._get_running_loop():  # there is none under Trio
+            self._late_flush = asyncio.create_task(self._flush_later())
+        return bool(self._late_flush)
+
+    async def _flush_later(self) -> None:
+        await asyncio.sleep(_RELEASE_TIMEOUT_S)
+        self._is_overdue = True
+        await self._send_queue()
+
+    async def flush(self) -> None:
+        """Send the messages that were held back."""
+        if task := self._late_flush:
+            self._late_flush = None
+            if self._is_overdue:
+                await task
+            else:
+                task.cancel()
+        await self._send_queue()
+
+    async def _send_queue(self) -> None:
+        messages, self._queue = self._queue, []
+        for message in messages:
+            await self._send(message)
 
     def _begin(self, message: Any) -> None:
         headers = list(message.get("headers", ()))  # an iterator could be read only once
@@ -142,10 +189,10 @@ class _Response:
                 self.loss = error
                 raise
 
-    async def _send_start(self) -> None:
+    def _queue_start(self) -> None:
         if start := self._start:
             self._start, self.has_started = None, True
-            await self._send(start)
+            self._queue.append(start)
 
     async def send_error(self, error: Error) -> None:
         await self._send(

@@ -54,7 +54,7 @@ def acquire_for_transaction(lock: Lock, *, using: str | None = None) -> Handle:
     return lock._acquire_until_end_of(transaction)
 
 
-class ErrorMiddleware(MiddlewareMixin, _request.Middleware):  # type: ignore
+class ErrorMiddleware(MiddlewareMixin):  # type: ignore
     """Keeps a decorated view's lock until the request ends, and responds to lock errors.
 
     Add "pawl.django.ErrorMiddleware" to MIDDLEWARE, above any middleware that commits. It supports
@@ -155,39 +155,66 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
         request.method, response.status_code, response.get("Content-Length"), _is_chunked(request)
     )
 
-    def checked(chunk: bytes) -> bytes:
+    held_back: list[bytes] = []
+    stream_closers = list(response._resource_closers)
+
+    def ready_after(chunk: bytes) -> list[bytes]:
+        """Return the chunks that may be sent while the request holds its locks."""
         # Abort for a lost lock only if the client would see the response as incomplete. Never abort
         # before the first byte, because the client would then send the request again.
         if body.sent_bytes and body.looks_incomplete:
             scope.check()
         body.sent_bytes += len(chunk)
-        return chunk
+        held_back.append(chunk)
+        # A client that has the whole body sends its next request, which would find the lock busy.
+        if body.is_at_known_end:
+            return []
+        ready, held_back[:] = held_back[:], []
+        return ready
 
-    # Both wrappers release the locks themselves if the stream raises, because under ASGI, Django
-    # does not close a response whose stream has failed.
+    def finish() -> None:
+        # The close() of a stream may commit, so it comes before the release. Like Django, call it
+        # only once, and ignore its exceptions.
+        for close in stream_closers:
+            with contextlib.suppress(Exception):
+                response._resource_closers.remove(close)
+                close()
+        scope.close()
+
+    # Both wrappers release the locks themselves. The server closes the request only after the client
+    # has the whole response. Under ASGI, Django never closes a response whose stream has failed.
     def chunks(content: Iterator[bytes]) -> Iterator[bytes]:
         try:
             while True:
                 with _request.entered(scope):
                     chunk = next(content, None)
                 if chunk is None:
-                    return
-                yield checked(chunk)
+                    break
+                yield from ready_after(chunk)
         except Exception:
-            scope.close()
+            finish()
+            yield from held_back
             raise
+        finish()
+        yield from held_back
 
     async def chunks_async(content: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+        failure = None
         try:
             while True:
                 with _request.entered(scope):
                     chunk = await anext(content, None)
                 if chunk is None:
-                    return
-                yield checked(chunk)
-        except Exception:
-            await scope.close_async()
-            raise
+                    break
+                for ready in ready_after(chunk):
+                    yield ready
+        except Exception as error:
+            failure = error
+        await sync_to_async(finish)()
+        for ready in held_back:
+            yield ready
+        if failure:
+            raise failure
 
     # Without locks, leave the stream unwrapped, so that a FileResponse can still use sendfile.
     if not scope.keeps_locks:

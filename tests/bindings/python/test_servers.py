@@ -6,6 +6,7 @@ import signal
 import socket
 import subprocess
 import sys
+import urllib.request
 
 import pytest
 from python_binding import ENVIRONMENT
@@ -76,6 +77,30 @@ def test_loss_never_repeats_a_request_or_hides_a_cut(redis, tmp_path, server):
         assert {moment: post(f"{url}/never", f"{url}/{moment}") for moment in expected} == expected
     runs = (tmp_path / "runs").read_text().split()
     assert [moment for moment in runs if moment != "never"] == ["release", *expected]
+
+
+def get(url):
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+        url, timeout=60
+    ) as reply:
+        return reply.read()
+
+
+@pytest.mark.parametrize("server", ["uwsgi", "gunicorn", "uvicorn"])
+def test_django_releases_before_the_client_has_the_whole_stream(redis, tmp_path, server):
+    kinds = ["sized", "chunked", "fails"]
+    with serving(SERVERS[server].replace("losing_site", "replies"), redis, tmp_path) as (_, url):
+        for kind in kinds:
+            assert (get(f"{url}/{kind}"), redis("EXISTS", "k")) == (b"ok", 0), kind
+    assert (tmp_path / "closes").read_text().split() == ["held"] * len(kinds)
+
+
+def test_asgi_releases_before_the_client_has_the_whole_response(redis, tmp_path):
+    command = SERVERS["fastapi"].replace("losing_site:locked_fastapi", "replies:fastapi")
+    with serving(command, redis, tmp_path) as (_, url):
+        for kind, body in {"sized": b"ok", "dependency": b"ok", "empty": b""}.items():
+            assert (get(f"{url}/{kind}"), redis("EXISTS", "k")) == (body, 0), kind
+        assert get(f"{url}/background") == b"ok"
 
 
 def test_uwsgi_without_threads_is_refused(redis, tmp_path):
