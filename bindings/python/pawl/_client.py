@@ -94,6 +94,7 @@ class Client(native.Unpicklable):
         owner: Owner | None = None,
         on_lost: Callable[[LockLost], object] | None = None,
         cancel_on_loss: bool = True,
+        outlast_transaction: bool = True,
     ) -> Lock:
         """Describe a lock, for `with`, `async with` or as a decorator. Nothing is acquired yet.
 
@@ -120,8 +121,8 @@ class Client(native.Unpicklable):
                 lease, unless you call Handle.extend().
             reentrant: With False, this acquire waits even if an enclosing block or pawl.owner()
                 holds the lock, and nested code cannot re-enter the lock that it gets, except with
-                `owner`. A Django request still re-enters a lock that it has kept from an ended
-                block, and calls of acquire_for_transaction() in one transaction share their locks.
+                `owner`. A Django request or transaction still re-enters a lock that it has kept
+                from an ended block, and calls of acquire_for_transaction() share their locks.
             label: A description that operators see with the lock: at most 96 bytes of UTF-8,
                 without control characters. It is ignored if the acquire uses an existing owner,
                 as in a re-entry, inside pawl.owner(), or in acquire_for_transaction().
@@ -133,6 +134,9 @@ class Client(native.Unpicklable):
             cancel_on_loss: Whether those same events cancel an `async with` block or a decorated
                 coroutine function. A rejection by Fence or assert_held() only raises LockLost, so
                 that the rollback can run.
+            outlast_transaction: Whether an exclusive lock that would end inside a Django
+                transaction is kept until that transaction has ended. Pass False if the lock does
+                not protect the transaction's data, as for a cache.
 
         Raises:
             UsageError: An option is out of range, or `owner` is combined with reentrant=False.
@@ -146,7 +150,14 @@ class Client(native.Unpicklable):
             Owner(label)
         options = lock_options(wait, lease, max_hold, grace, min_hold, shared, limit, renew)
         settings = Settings(
-            self._connector, options, reentrant, label, owner, on_lost, cancel_on_loss
+            self._connector,
+            options,
+            reentrant,
+            label,
+            owner,
+            on_lost,
+            cancel_on_loss,
+            outlast_transaction,
         )
         return Lock(names, settings)
 
@@ -302,7 +313,7 @@ class Client(native.Unpicklable):
         )
 
     def close(self) -> None:
-        """Fail all pending acquires and disconnect. This also happens when the interpreter exits.
+        """Fail all pending acquires and disconnect. This also happens after all atexit hooks.
 
         A lock that is still held is not released, because its work may still be running. It is
         logged and left to expire with its lease. Its holder is notified of a loss, unless the

@@ -1,8 +1,7 @@
 """Detects `with` blocks that are unsafe under Django or FastAPI, and extends or refuses them.
 
-For example, a block in a Django view would release its lock before ATOMIC_REQUESTS commits. The
-checks must also work if the application has forgotten pawl's middleware, so they are not part of
-it. They use a framework only if the application has already imported it.
+The checks must also work if the application has forgotten pawl's middleware, so they are not part
+of it. They use a framework only if the application has already imported it.
 """
 
 # The imports of Django need their "type: ignore" only where its type stubs are not installed.
@@ -14,11 +13,10 @@ import linecache
 import sys
 from types import FrameType
 
-from . import _native as native
 from ._atomic import open_transactions
-from ._errors import UsageError, describe
+from ._errors import UsageError
 from ._hold import Hold
-from ._request import Middleware, RequestScope, current
+from ._request import RequestScope, current
 
 FASTAPI_REPLACEMENT = """Lock inside the endpoint, and commit and close the session in the block:
 
@@ -82,18 +80,16 @@ def scope_that_keeps(hold: Hold) -> RequestScope | None:
 
     This applies to a decorated Django view, and to an exclusive lock under ATOMIC_REQUESTS, where
     the commit comes after the view has returned.
-
-    Raises:
-        UsageError: The hold would end before the commit of ATOMIC_REQUESTS.
     """
     if hold._settings.guards_endpoint:
         return current.get()
-    if "django.db" not in sys.modules or hold._settings.options.mode != native.MODE_EXCLUSIVE:
+    if "django.db" not in sys.modules or not hold._settings.protects_transactions:
         return None
     if set(hold.names) <= {name for outer in hold._reentered for name in outer.names}:
         # This is only a re-entry. The outer holds keep all of its names locked after the block.
         return None
-    return _scope_of_atomic_request(hold.names)
+    scope = current.get()
+    return scope if scope and _is_in_atomic_request() else None
 
 
 def check_before_commit(hold: Hold, request: RequestScope) -> None:
@@ -104,28 +100,12 @@ def check_before_commit(hold: Hold, request: RequestScope) -> None:
         transaction.loss_checks.append(hold._find_loss)
 
 
-def _scope_of_atomic_request(names: tuple[str, ...]) -> RequestScope | None:
-    """Return the current request if a database with ATOMIC_REQUESTS is in a transaction.
-
-    The result is None outside a request, as when a test calls a view directly. Raises UsageError if
-    pawl's middleware, which would keep the lock until the commit, is not installed.
-    """
+def _is_in_atomic_request() -> bool:
+    """Return whether a database with ATOMIC_REQUESTS is in a transaction."""
     from django.conf import settings  # type: ignore
     from django.db import connections  # type: ignore
-    from django.utils.module_loading import import_string  # type: ignore
 
-    if not settings.configured or not any(
+    return bool(settings.configured) and any(
         database.get("ATOMIC_REQUESTS") and connections[alias].in_atomic_block
         for alias, database in settings.DATABASES.items()
-    ):
-        return None
-    scope = current.get()
-    if not scope and not any(
-        isinstance(middleware, type) and issubclass(middleware, Middleware)
-        for middleware in map(import_string, settings.MIDDLEWARE)
-    ):
-        raise UsageError(
-            f"{describe(names)}: it would be released before ATOMIC_REQUESTS commits. "
-            "Add 'pawl.django.ErrorMiddleware' to MIDDLEWARE, which keeps it until then"
-        )
-    return scope
+    )

@@ -14,9 +14,8 @@ from ._atomic import refuse_commits
 from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
 from ._errors import LOSS_REASONS, LockLost, StoreError, UsageError, check, describe, loss
 from ._hold import Hold
-from ._names import encode_name, to_text
+from ._names import to_text
 from ._options import LEASE, Duration
-from ._records import read_lock_info
 
 
 class Handle(Hold, BlockManager["Handle"]):
@@ -107,6 +106,8 @@ class Handle(Hold, BlockManager["Handle"]):
             with self._asserting() as sql:
                 _transaction.run(cursor, sql)
         except LockLost as error:
+            # A failed check alone proves no loss. A transaction whose snapshot is older than the
+            # grant fails too, and its retry can succeed.
             if error.reason == "fenced" and self._connection.blocking(self._has_ended_in_store):
                 self._reject(error)
             raise
@@ -120,22 +121,6 @@ class Handle(Hold, BlockManager["Handle"]):
             if error.reason == "fenced" and await asyncio.to_thread(self._has_ended_in_store):
                 self._reject(error)
             raise
-
-    def _has_ended_in_store(self) -> bool:
-        """Return whether the store, on pawl's own connection, shows that a name is no longer held.
-
-        A failed assert_held() alone does not prove that. A transaction whose snapshot is older than
-        the grant fails too, and its retry can succeed.
-        """
-        for name in self.names:
-            pointer = native.InfoPointer()
-            if result := self._connection.call(native.inspect, encode_name(name), pointer):
-                return result == native.ENOTLOCKED  # a store that does not reply proves no loss
-            info = read_lock_info(ctypes.cast(pointer, ctypes.POINTER(native.LockInfo)).contents)
-            tokens = [holder.token for holder in info.holders if holder.state != "in-transaction"]
-            if self.token_for(name) not in tokens and info.holder_count == len(info.holders):
-                return True
-        return False
 
     @contextlib.contextmanager
     def _asserting(self) -> Iterator[str]:
@@ -194,7 +179,7 @@ class Handle(Hold, BlockManager["Handle"]):
         return f"<pawl.Handle of {describe(self.names)}, token {self.token}, {state}>"
 
     def _acquire_for(self, block: Block) -> Handle:
-        if self._released:
+        if self._has_ended:
             raise loss(native.ENOTHELD, self.names)
         if not self._is_first("_entered"):
             raise UsageError(f"{describe(self.names)}: only one block can use a handle")

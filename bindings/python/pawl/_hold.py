@@ -14,7 +14,7 @@ from ctypes import byref, c_size_t
 from typing import NamedTuple, TypeVar
 
 from . import _native as native
-from ._atomic import refuse_commits
+from ._atomic import Transaction, enclosing_transactions, refuse_commits
 from ._connection import Connection, Connector, TaskWaiter, ThreadWaiter
 from ._errors import (
     LOSS_REASONS,
@@ -28,7 +28,7 @@ from ._errors import (
 )
 from ._names import Name, encode_name, to_text
 from ._owner import Owner, scope_owner
-from ._records import Event, EventKind
+from ._records import Event, EventKind, read_lock_info
 
 _Argument = TypeVar("_Argument")
 # An acquire with a shorter wait timeout than this skips the first try on the caller's thread. If
@@ -49,8 +49,13 @@ class Settings(NamedTuple):
     owner: Owner | None
     on_lost: Callable[[LockLost], object] | None
     cancel_on_loss: bool
+    outlast_transaction: bool
     # True if the lock decorates a web endpoint, and must be kept until the current request ends.
     guards_endpoint: bool = False
+
+    @property
+    def protects_transactions(self) -> bool:
+        return self.outlast_transaction and self.options.mode == native.MODE_EXCLUSIVE
 
 
 class Hold:
@@ -61,6 +66,11 @@ class Hold:
     """
 
     _reentered: Sequence[Hold] = ()  # the enclosing holds that this one re-enters
+    _transactions: Sequence[Transaction] = ()  # those that were open at the acquire
+    _keepers: set[Transaction]  # those for whose end the release is waiting
+    _is_kept = False  # the caller has released the hold, but a transaction still needs it
+    _is_for_transaction = False  # acquired by acquire_for_transaction()
+    _min_hold_ends_at = 0.0
     _cancel_id: ctypes.c_uint64 | None = None
     _failure: Error | None = None
     _wait_ms = native.NO_WAIT
@@ -104,13 +114,16 @@ class Hold:
     def release(self) -> None:
         """Release this hold. Repeating the call does nothing.
 
+        Inside a Django transaction, an exclusive lock stays held until that transaction has ended,
+        unless it was created with outlast_transaction=False.
+
         If the store does not confirm the release, it is retried in the background, and logged if
         that fails too. So a normal return does not prove that min_hold was stored.
 
         Raises:
             LockLost: The lock was lost, or reached its maximum hold time, before the release.
         """
-        if not self._released:
+        if not self._released and not self._keep_for(enclosing_transactions()):
             self._release()
             self._raise_if_lost()
 
@@ -273,6 +286,8 @@ class Hold:
                 if other._is_rejected:
                     other._raise_if_lost()
         self._granted_at = time.monotonic()
+        if min_hold_ms := self._settings.options.min_hold_ms:
+            self._min_hold_ends_at = self._granted_at + min_hold_ms / 1000
         if self._is_observed:
             self._report("acquired", self._granted_at - self._started_at)
 
@@ -316,8 +331,8 @@ class Hold:
         self._released = self._release_sent = True
 
     def _start_release(self) -> asyncio.Future[None] | None:
-        """Start the release, and return a future for its end, or None if it is already released."""
-        if self._released:
+        """Start the release, and return a future for its end, or None if there is none to await."""
+        if self._released or self._keep_for(enclosing_transactions()):
             return None
         try:
             self._record_if_loss(native.lock_check(self._pointer))
@@ -351,6 +366,80 @@ class Hold:
         # Break a reference cycle: the watcher refers to the block, which refers to this handle.
         self._watcher = None
         self._connection.handles.pop(self._id, None)
+
+    # ---- Django transactions ----
+
+    @property
+    def _has_ended(self) -> bool:
+        return self._released or self._is_kept
+
+    @property
+    def _is_in_use(self) -> bool:
+        # A minimum hold must reject a duplicate, even one from the same transaction.
+        return not self._has_ended or time.monotonic() < self._min_hold_ends_at
+
+    def _join(self, transactions: Iterable[Transaction]) -> None:
+        """Make other acquires in the transactions wait for this hold while it is in use."""
+        for transaction in transactions:
+            for name in self.names:
+                users = transaction.users.setdefault((self._connection, name), [])
+                users[:] = [*(user for user in users if user._is_in_use and user is not self), self]
+
+    def _keep_for(self, current: Sequence[Transaction]) -> bool:
+        """Leave the release to the open transactions: `current`, and those around the acquire.
+
+        Otherwise the next holder would read the data before the commit. Return False if the caller
+        must release the hold now.
+        """
+        if self._has_ended or not (current or self._transactions):
+            return self._is_kept
+        # Do not keep a lost lock. Its release raises LockLost now, which stops the work sooner.
+        if not self._settings.protects_transactions or self._find_loss():
+            return False
+        keys = [(self._connection, name) for name in self.names]
+        # Do not keep a name twice, or a loop would add a hold in the store for each of its rounds.
+        self._keepers = {
+            each
+            for each in (*current, *self._transactions)
+            if each.can_commit and not all(key in each.kept for key in keys)
+        }
+        for transaction in self._keepers.copy():
+            with transaction.mutex:
+                if not transaction.is_open:
+                    self._keepers.discard(transaction)
+                    continue
+                transaction.at_end.callback(self._leave, transaction)
+                transaction.store_checks.append(self._ask_store_for_loss)
+                transaction.loss_checks.append(self._find_loss_at_commit)
+                transaction.kept.update(dict.fromkeys(keys, self))
+                # These may have been acquired before the transaction began.
+                for user in (self, *self._reentered):
+                    user._join([transaction])
+        self._is_kept = bool(self._keepers)
+        return self._is_kept
+
+    def _leave(self, transaction: Transaction) -> None:
+        self._keepers.discard(transaction)
+        if not self._keepers:
+            self._release_after_commit()
+
+    def _find_loss_at_commit(self) -> LockLost | None:
+        if error := self._find_loss():
+            message = (
+                f"{error}. The transaction is rolled back, because the lock had to last until its "
+                "commit. If the lock does not protect the transaction's data, pass "
+                "outlast_transaction=False"
+            )
+            error.args = (message,)
+        return error
+
+    def _abandon_unless_kept(self) -> None:
+        """Release in the background, as the garbage collector may on an unrelated thread."""
+        if not self._keep_for(()):
+            if self._settings.protects_transactions and (lost := self._find_loss()):
+                for transaction in self._transactions:
+                    transaction.refuse_commit(lost)
+            self._abandon()
 
     # ---- Loss ----
 
@@ -427,6 +516,23 @@ class Hold:
     def _record_if_loss(self, result: int) -> None:
         if result in LOSS_REASONS and result != native.ENOTHELD:
             self._losses.append(self._loss(result))
+
+    def _has_ended_in_store(self) -> bool:
+        """Return whether the store, on pawl's own connection, shows that a name is no longer held."""
+        for name in self.names:
+            pointer = native.InfoPointer()
+            if result := self._connection.call(native.inspect, encode_name(name), pointer):
+                return result == native.ENOTLOCKED  # a store that does not reply proves no loss
+            info = read_lock_info(ctypes.cast(pointer, ctypes.POINTER(native.LockInfo)).contents)
+            tokens = [holder.token for holder in info.holders if holder.state != "in-transaction"]
+            if self.token_for(name) not in tokens and info.holder_count == len(info.holders):
+                return True
+        return False
+
+    def _ask_store_for_loss(self) -> None:
+        """Record a loss that no renewal has found yet, and that the release would find too late."""
+        if not self._find_loss() and self._connection.blocking(self._has_ended_in_store):
+            self._on_loss(native.ELOST_TAKEN)
 
     def _find_loss(self) -> LockLost | None:
         if self._losses:

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from ._atomic import Transaction
+from ._atomic import Transaction, enclosing_transactions
 from ._hold import Hold, check_unreleased, logging_late_loss
 
 # Decides whether the request must keep the lock of a decorated function. It receives the function
@@ -24,10 +24,6 @@ EndpointTest = Callable[[Callable[..., Any], Sequence[object]], bool]
 current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar(
     "request", default=None
 )
-
-
-class Middleware:
-    """A marker by which pawl recognizes its middleware in Django's MIDDLEWARE setting."""
 
 
 class RequestScope:
@@ -82,7 +78,7 @@ class RequestScope:
         """
         # Do not keep a lost lock. The block's own release then raises LockLost now, while the
         # framework can still roll back.
-        if hold._released or hold._find_loss():
+        if hold._has_ended or hold._find_loss():
             return False
         with self._mutex:
             if self._is_open:
@@ -105,10 +101,13 @@ class RequestScope:
                 for kept, reentry in self._kept.items()
                 if kept not in enclosing
                 and kept._shares_a_name_with(hold)
-                and (reentry is None or reentry._released)
+                and (reentry is None or reentry._has_ended)
             ]
             self._kept.update(dict.fromkeys(available, hold))
         return available
+
+    def keeps(self, hold: Hold) -> bool:
+        return hold in self._kept
 
     def keeps_a_name_of(self, hold: Hold) -> bool:
         with self._mutex:
@@ -136,6 +135,8 @@ class RequestScope:
         with self._mutex:
             holds = list(self._kept)
             self._is_open, self._kept = False, {}
+        # Middleware above pawl's may have a transaction that is still open.
+        holds = [hold for hold in holds if not hold._keep_for(enclosing_transactions())]
         for hold in holds:
             cleanup.callback(hold._abandon)
         return holds

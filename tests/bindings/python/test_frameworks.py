@@ -271,6 +271,24 @@ def test_django_holds_a_lock_until_any_transaction_ends(redis, tmp_path):
     run_python(PROGRAMS / "django_transaction.py", redis.url, cwd=tmp_path)
 
 
+@SLOW
+def test_django_keeps_a_lock_that_would_end_inside_atomic(redis, tmp_path):
+    run_python(PROGRAMS / "django_outlast.py", redis.url, cwd=tmp_path)
+
+
+@SLOW
+@pytest.mark.parametrize("kind", ["postgresql", "redlock", "etcd", "zookeeper", "file"])
+def test_django_asks_the_store_before_it_commits_with_a_kept_lock(tmp_path, kind):
+    with stores.create(kind) as store:
+        test = "Outlast.test_only_a_loss_in_the_store_stops_the_commit"
+        run_python(PROGRAMS / "django_outlast.py", store.url, test, cwd=tmp_path)
+
+
+@SLOW
+def test_decorator_above_a_route_is_refused():
+    run_python(PROGRAMS / "routes.py")
+
+
 def test_django_holds_a_lock_until_atomic_requests_commits(redis, tmp_path):
     run_python(PROGRAMS / "django_atomic.py", redis.url, cwd=tmp_path)
 

@@ -141,6 +141,13 @@ def sell_beside_a_thread(request):
     return response
 
 
+def fill_cache(request):
+    with locks.lock("cache", outlast_transaction=False):
+        pass
+    assert others.inspect("cache") is None
+    return HttpResponse()
+
+
 def sell_cart(request):
     with transaction.atomic():  # a savepoint, whose end must not release
         acquire_for_transaction(locks.lock("stock", "cup", "stock"))
@@ -166,6 +173,7 @@ urlpatterns = [
         "computed": computed,
         "thread": sell_beside_a_thread,
         "slow": slow,
+        "cache": fill_cache,
         "cart": sell_cart,
         "locked-cart": locks.lock("stock")(sell_cart),
         "lose-after-block": lose_after_block,
@@ -232,11 +240,12 @@ with override_settings(
 
 with override_settings(MIDDLEWARE=[]):
     for view in VIEWS:
-        with pytest.raises(pawl.UsageError, match="ATOMIC_REQUESTS.*pawl.django.ErrorMiddleware"):
-            Client().get(f"/{view}")
-    assert run("SELECT quantity FROM stock") == (3,)
-    with locks.lock("stock", wait=20), transaction.atomic(), locks.lock("stock"):
-        pass  # the lock encloses this transaction
+        run("UPDATE stock SET quantity = 5")
+        assert [get(f"/{view}{query}") for query in ("", "?lose")] == [200, 500], view
+        assert run("SELECT quantity FROM stock") == (4,), view
+        assert others.inspect("stock") is None, view
+    assert get("/lose-after-block") == 500
+assert get("/cache") == 200
 
 held_after_commit.clear()
 asyncio.run(disconnect_during_view())

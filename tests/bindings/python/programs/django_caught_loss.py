@@ -246,6 +246,17 @@ for locked in (decorator, block):
     check(f"{locked.__name__}, new transaction", locked(sells_again), "block", RAISED)
 
 
+def asserts_in_and_after_block(request):
+    with lock as handle:
+        response = sell(request, handle)
+        handle.assert_held(connection.cursor())
+    handle.assert_held(connection.cursor())
+    return response
+
+
+check("assert_held() on a kept lock", catching(asserts_in_and_after_block), "view", RAISED)
+
+
 async def catches_loss_from_extend(request):
     try:
         async with lock as handle:
