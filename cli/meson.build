@@ -45,6 +45,7 @@ cli_sources = cli_shared_sources + files(
   'common/turn.c',
   'run/child.c',
   'run/frontend.c',
+  'run/lease_watch.c',
   'run/run.c',
   'run/supervisor.c',
 )
