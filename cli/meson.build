@@ -48,6 +48,7 @@ cli_sources = cli_shared_sources + files(
   'run/lease_watch.c',
   'run/run.c',
   'run/supervisor.c',
+  'run/watched.c',
 )
 
 pawl_command = executable('pawl',

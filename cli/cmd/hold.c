@@ -1,14 +1,11 @@
 /* pawl acquire, release and hold: locking for scripts that cannot use pawl run. */
-#include <errno.h>
 #include <fcntl.h>
 #include <getopt.h>
-#include <limits.h>
 #include <poll.h>
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include <jansson.h>
@@ -22,6 +19,8 @@
 #include "common/options.h"
 #include "output/format.h"
 #include "output/message.h"
+#include "run/lease_watch.h"
+#include "run/watched.h"
 #include "sys/process.h"
 #include "sys/signals.h"
 
@@ -30,10 +29,11 @@ struct hold_command {
     struct lock_request request;
     int signal_fd;
     struct pawl_lock *lock;
-    int wait_code; /* exit code of a failed or interrupted wait, otherwise 0 */
-    int64_t pid;
+    int wait_code;          /* exit code of a failed or interrupted wait, otherwise 0 */
+    struct watched watched; /* used only by pawl hold */
     bool background;
-    int status_fd; /* with --background, the pipe that tells the parent its exit code; else -1 */
+    bool has_lease; /* the command line has --lease */
+    int status_fd;  /* with --background, the pipe that tells the parent its exit code; else -1 */
 };
 
 /* Prints @result and returns its exit code. */
@@ -49,22 +49,13 @@ static int report_result(const struct hold_command *h, int result)
     return exit_code_for(result);
 }
 
-/* Returns 128 + N if a terminating signal N is pending, otherwise 0. */
-static int pending_signal_code(int signal_fd)
-{
-    struct signalfd_siginfo si;
-
-    while (signals_read(signal_fd, &si))
-        if (signal_terminates((int)si.ssi_signo) && !signal_was_ignored((int)si.ssi_signo))
-            return 128 + (int)si.ssi_signo;
-    return 0;
-}
-
 static void on_acquired(void *arg, int result, struct pawl_lock *lock)
 {
     struct hold_command *h = arg;
 
     h->lock = lock;
+    if (lock != NULL)
+        lease_watch_start(&h->watched.lease, &h->request, lock);
     if (h->wait_code != 0 || result == PAWL_OK)
         return;
     if (result == PAWL_EBUSY && h->request.busy_reason != NULL) {
@@ -89,6 +80,7 @@ static void parse_arguments(struct hold_command *h, const struct option_spec *sp
         exit_usage(_("expected exactly one lock name"));
     if (argc - optind == 2)
         h->args.owner = argv[optind + 1];
+    h->has_lease = h->args.options.lease_ms != NOT_GIVEN;
     lock_args_finish(&h->args);
     options_finish();
 }
@@ -110,9 +102,10 @@ static int wait_for_lock(struct hold_command *h, int pid_fd)
         lock_request_tick(&h->request);
         if (h->wait_code != 0)
             continue;
-        h->wait_code = pending_signal_code(h->signal_fd);
+        h->wait_code = signals_exit_code(h->signal_fd);
         if (fds[2].revents != 0)
-            print_error(_("process %lld exited before the lock was acquired"), (long long)h->pid);
+            print_error(_("process %lld exited before the lock was acquired"),
+                        (long long)h->watched.pid);
         if (h->wait_code == 0 && (fds[2].revents != 0 || fds[3].revents != 0))
             h->wait_code = EXIT_NO;
         if (h->wait_code != 0)
@@ -198,6 +191,9 @@ int command_acquire(int argc, char **argv)
     int code;
 
     parse_arguments(&h, specs, argc, argv, 1);
+    if (!h.has_lease)
+        exit_usage(_(
+            "--lease is required, because nothing renews this lock. Give a time that is longer than the work, or use pawl run or pawl hold, which renew their lock"));
     h.args.options.flags |= PAWL_NO_RENEW;
     code = open_and_wait(&h, -1);
     if (code == 0 && warn_if_capped(&h, h.args.options.lease_ms))
@@ -253,34 +249,20 @@ int command_release(int argc, char **argv)
     return code;
 }
 
-/* Keeps the lock until the watched process (--for-pid) exits or the maximum hold time ends, and
- * then releases it. If this command gets a terminating signal or the lock is lost or revoked, that
- * process may still be working. The command then exits without releasing, and lets the lease
- * expire. */
-static int hold_until_exit(struct hold_command *h, int pid_fd)
+/* Keeps the lock until the watched process (--for-pid) exits or has been stopped, and then releases
+ * it. If work may still be running after a loss or a revocation, lets the lease expire instead. */
+static int hold_until_exit(struct hold_command *h)
 {
-    struct pollfd fds[] = { { pid_fd, POLLIN, 0 },
-                            { pawl_lock_fd(h->lock), POLLIN, 0 },
-                            { h->signal_fd, POLLIN, 0 } };
-    int code = EXIT_OK;
-    int rc;
+    int rc = watched_wait(&h->watched, h->signal_fd);
+    int code = exit_code_for(rc);
+    bool has_ended = rc == PAWL_OK || watched_stop(&h->watched, rc);
 
-    while (code == EXIT_OK && fds[0].revents == 0) {
-        int64_t warn_in_ms = warn_before_max_hold(&h->request, h->lock);
-
-        (void)poll(fds, 3, warn_in_ms > INT_MAX ? INT_MAX : (int)warn_in_ms);
-        if (fds[1].revents != 0)
-            code = report_result(h, pawl_lock_check(h->lock));
-        else
-            code = pending_signal_code(h->signal_fd);
-        if (code != EXIT_OK && code != EXIT_MAX_HOLD && poll(fds, 1, 0) == 0)
-            _exit(code);
-    }
+    if (!has_ended && code != EXIT_MAX_HOLD)
+        _exit(code);
     /* With --owner HANDLE, there are two holds: the one from pawl acquire, and this command's own,
      * which keeps the lock if the script releases the handle early. Release the first only if the
-     * watched process has exited. At the maximum hold time, that process may still be running and
-     * relying on the remaining lease. */
-    rc = poll(fds, 1, 0) > 0 ? release_handle(h) : PAWL_OK;
+     * work has ended. Work that continues after the maximum hold time may rely on its lease. */
+    rc = has_ended ? release_handle(h) : PAWL_OK;
     if (code == EXIT_OK && is_failure(rc))
         code = report_result(h, rc);
     rc = pawl_lock_release(h->lock);
@@ -313,10 +295,9 @@ static void fork_background(struct hold_command *h)
 /* Sends the exit code @code to the waiting parent. Then closes the inherited pipes and other
  * descriptors, so that a caller such as $(...) does not wait for this background process. Returns
  * @code, or EXIT_NO if the parent has already exited. */
-static int detach_from_parent(const struct hold_command *h, int code)
+static int detach_from_parent(struct hold_command *h, int code)
 {
     unsigned char status = (unsigned char)code;
-    struct stat err;
     bool sent;
 
     if (chdir("/") < 0)
@@ -324,8 +305,7 @@ static int detach_from_parent(const struct hold_command *h, int code)
     sent = write(h->status_fd, &status, 1) == 1;
     close(h->status_fd);
     inherited_fds_close();
-    if (fstat(STDERR_FILENO, &err) == 0 && (S_ISFIFO(err.st_mode) || S_ISSOCK(err.st_mode)))
-        (void)dup2(STDOUT_FILENO, STDERR_FILENO);
+    watched_detach_stderr(&h->watched);
     return sent ? code : EXIT_NO;
 }
 
@@ -335,27 +315,27 @@ int command_hold(int argc, char **argv)
     struct hold_command h;
     const struct option_spec specs[] = {
         LOCK_OPTIONS(h.args),
-        { "for-pid", OPTION_NUMBER, &h.pid, .min = 1, .max = 4194304 },
+        { "for-pid", OPTION_NUMBER, &h.watched.pid, .min = 1, .max = 4194304 },
         { "background", OPTION_FLAG, .variable = &h.background },
+        { "grace", OPTION_DURATION, .variable = &h.args.options.grace_ms },
+        { "no-stop", OPTION_FLAG, .variable = &h.watched.no_stop },
         { 0 },
     };
-    int code, pid_fd;
+    int code;
 
     parse_arguments(&h, specs, argc, argv, 1);
-    if (h.pid == 0)
+    if (h.watched.pid == 0)
         exit_usage(_("--for-pid PID is required"));
     inherited_fds_init();
-    pid_fd = process_open_pidfd((pid_t)h.pid);
-    if (pid_fd < 0 && (errno == ESRCH || errno == EINVAL || errno == ENOENT))
-        exit_usage(_("--for-pid: no process has the ID %lld"), (long long)h.pid);
-    if (pid_fd < 0)
-        return print_system_error("pidfd_open");
+    code = watched_open(&h.watched);
+    if (code != 0)
+        return code;
     if (h.background)
         fork_background(&h);
     /* Buffer messages if stderr is blocked, as by a full pipe, so that printing cannot delay the
      * release of the lock. */
     message_defer(&messages);
-    code = open_and_wait(&h, pid_fd);
+    code = open_and_wait(&h, h.watched.pid_fd);
     if (code == 0)
         (void)warn_if_capped(&h, h.args.options.max_hold_ms);
     if (code == 0)
@@ -363,7 +343,7 @@ int command_hold(int argc, char **argv)
     if (h.background)
         code = detach_from_parent(&h, code);
     if (code == 0)
-        code = hold_until_exit(&h, pid_fd);
+        code = hold_until_exit(&h);
     pawl_lock_free(h.lock);
     lock_request_close(&h.request);
     message_flush_deferred();

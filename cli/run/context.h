@@ -23,8 +23,9 @@
 #include "sys/process.h"
 #include "sys/signals.h"
 
-/* What to do with processes that outlive the job. */
-enum leftover { LEFTOVER_STOP, LEFTOVER_WAIT, LEFTOVER_LEAVE };
+/* What to do with processes that outlive the job. LEFTOVER_DEFAULT waits like LEFTOVER_WAIT, but
+ * says so even with --quiet, because the user may not expect such processes. */
+enum leftover { LEFTOVER_DEFAULT, LEFTOVER_STOP, LEFTOVER_WAIT, LEFTOVER_LEAVE };
 
 /* The state that the frontend, the supervisor and the job (until exec) share through mmap(). */
 struct run_shared {
@@ -70,6 +71,8 @@ enum run_message_type {
     RUN_RESUMED, /* to the supervisor: the frontend is running again after RUN_STOPPED */
     RUN_STOPPED, /* to the frontend: suspend yourself with this signal */
     RUN_STARTED, /* to the frontend: the job has joined your process group */
+    RUN_SYNC,    /* to the frontend: forward your pending signals, and reply with RUN_SYNCED */
+    RUN_SYNCED,  /* to the supervisor: all signals from before RUN_SYNC have been forwarded */
     RUN_DEADLINE /* to the frontend: kill_by_ns has moved earlier */
 };
 

@@ -5,6 +5,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <poll.h>
 #include <signal.h>
 #include <stdbool.h>
@@ -22,12 +23,24 @@
 static int *inherited_fds;
 static size_t n_inherited_fds;
 
+/* Recognizes an interactive shell by the @fields of its /proc/PID/stat. It leads a process group on
+ * a terminal, and ignores or catches SIGTERM and the signals of job control. */
+static bool is_interactive_shell(pid_t pid, const char *const *fields)
+{
+    unsigned long long wanted = 1U << (SIGTERM - 1) | 1U << (SIGTSTP - 1) | 1U << (SIGTTOU - 1);
+    unsigned long long handled = strtoull(fields[33], NULL, 10) | strtoull(fields[34], NULL, 10);
+
+    return strtol(fields[5], NULL, 10) == pid && strtol(fields[7], NULL, 10) != 0 &&
+           (handled & wanted) == wanted;
+}
+
 /* Parses /proc/PID/stat; see proc(5). Field 2 is the command name in parentheses and may contain
  * any character, so the other fields are counted from the last ')'. */
 int process_read(pid_t pid, struct process *ret_process)
 {
     char path[64], text[1024];
-    const char *fields[23] = { NULL }; /* indexed by the field numbers in proc(5) */
+    const char *fields[35] = { NULL }; /* indexed by the field numbers in proc(5) */
+    const char *name;
     char *rest;
     ssize_t n;
     int fd;
@@ -39,15 +52,21 @@ int process_read(pid_t pid, struct process *ret_process)
     n = read(fd, text, sizeof text - 1);
     close(fd);
     text[n > 0 ? n : 0] = '\0';
+    name = strchr(text, '(');
     rest = strrchr(text, ')');
     for (size_t i = 2; i < sizeof fields / sizeof fields[0]; i++)
         fields[i] = strsep(&rest, " ");
-    if (fields[22] == NULL)
+    if (name == NULL || fields[34] == NULL)
         return -1;
     *ret_process = (struct process){ .pid = pid,
                                      .parent = (pid_t)strtol(fields[4], NULL, 10),
+                                     .group = (pid_t)strtol(fields[5], NULL, 10),
+                                     .session = (pid_t)strtol(fields[6], NULL, 10),
                                      .start = strtoull(fields[22], NULL, 10),
-                                     .state = fields[3][0] };
+                                     .state = fields[3][0],
+                                     .is_interactive_shell = is_interactive_shell(pid, fields) };
+    (void)snprintf(ret_process->name, sizeof ret_process->name, "%.*s", (int)(fields[2] - name - 1),
+                   name + 1);
     /* A process shows as a zombie once its main thread has exited. If it has other threads (field
      * 20), it is still running. */
     if (ret_process->state == 'Z' && strtol(fields[20], NULL, 10) > 1)
@@ -116,37 +135,68 @@ static int read_all_processes(struct process **all, size_t *ret_n)
     return error;
 }
 
-/* Returns the descendants of @root, parents first, or NULL with errno set. Subtrees that started
- * before the clock tick @since are left out. The caller frees the array. */
-static struct process *list_descendants(pid_t root, unsigned long long since, size_t *ret_n)
+/* Returns all processes, or NULL with errno set. The caller frees the array. */
+static struct process *list_all(size_t *ret_n)
 {
     struct process *all = NULL;
-    size_t n_all = 0, n_found = 0;
     int tries = 0, error;
 
     do {
         errno = 0;
-        error = read_all_processes(&all, &n_all);
+        error = read_all_processes(&all, ret_n);
     } while (wait_for_retry(error, &tries));
-    if (error != 0) {
-        free(all);
-        errno = error;
-        return NULL;
-    }
-    /* A breadth-first search that moves each descendant to the front of the array. */
+    if (error == 0)
+        return all;
+    free(all);
+    errno = error;
+    return NULL;
+}
+
+static void swap_processes(struct process *a, struct process *b)
+{
+    struct process first = *a;
+
+    *a = *b;
+    *b = first;
+}
+
+/* Moves the descendants of @root and of the first @n_found processes to the front of @all, in a
+ * breadth-first search. Returns how many processes are then at the front. It leaves out the
+ * subtrees that started before @since, and that of the caller. @root may be -1 for none. */
+static size_t gather_descendants(struct process *all, size_t n_all, size_t n_found, pid_t root,
+                                 unsigned long long since)
+{
+    pid_t self = getpid();
+
     for (size_t n_searched = 0; n_searched <= n_found; n_searched++) {
         pid_t parent = n_searched == 0 ? root : all[n_searched - 1].pid;
 
-        for (size_t i = n_found; i < n_all; i++) {
-            struct process child = all[i];
-
-            if (child.parent == parent && child.start >= since && child.pid != root) {
-                all[i] = all[n_found];
-                all[n_found++] = child;
-            }
-        }
+        for (size_t i = n_found; i < n_all; i++)
+            if (all[i].parent == parent && all[i].start >= since && all[i].pid != root &&
+                all[i].pid != self)
+                swap_processes(&all[i], &all[n_found++]);
     }
-    *ret_n = n_found;
+    return n_found;
+}
+
+/* Removes the processes that have exited from @list, and returns its new length. */
+static size_t drop_zombies(struct process *list, size_t n)
+{
+    size_t n_live = 0;
+
+    for (size_t i = 0; i < n; i++)
+        if (list[i].state != 'Z' && list[i].state != 'X')
+            list[n_live++] = list[i];
+    return n_live;
+}
+
+struct process *tree_list(pid_t root, unsigned long long since, size_t *ret_n)
+{
+    size_t n_all = 0;
+    struct process *all = list_all(&n_all);
+
+    if (all != NULL)
+        *ret_n = drop_zombies(all, gather_descendants(all, n_all, 0, root, since));
     return all;
 }
 
@@ -211,7 +261,7 @@ bool tree_is_stopped(pid_t pid)
 pid_t tree_find_stopped(pid_t root)
 {
     size_t n = 0;
-    struct process p, *all = list_descendants(root, 0, &n);
+    struct process p, *all = tree_list(root, 0, &n);
     pid_t found = all != NULL && process_read(root, &p) == 0 && is_stopped_or_traced(&p) ? root : 0;
 
     for (size_t i = 0; i < n && found == 0; i++)
@@ -235,23 +285,18 @@ int tree_signal(pid_t root, unsigned long long since, int sig)
 {
     size_t n = 0;
     struct process *all;
-    int count = 0;
 
     /* Accept only this process or its child as @root. A wrong value, such as 0 or 1, could signal
      * every process on the machine. */
     if (root != getpid() && !is_own_child(root))
         return 0;
-    all = list_descendants(root, since, &n);
+    all = tree_list(root, since, &n);
     if (all == NULL)
         return -1;
-    for (size_t i = 0; i < n; i++) {
-        if (all[i].state == 'Z' || all[i].state == 'X')
-            continue;
-        count++;
+    for (size_t i = 0; i < n; i++)
         signal_process(&all[i], sig);
-    }
     free(all);
-    return count;
+    return (int)n;
 }
 
 bool tree_kill(pid_t root, unsigned long long since)
@@ -266,6 +311,63 @@ bool tree_kill(pid_t root, unsigned long long since)
         (void)poll(NULL, 0, round < 10 ? 1 : 10);
     }
     return false;
+}
+
+bool foreign_tree_open(struct foreign_tree *ret_tree, const struct process *root,
+                       unsigned long long since)
+{
+    *ret_tree = (struct foreign_tree){ .group = root->group };
+    if (root->is_interactive_shell) {
+        ret_tree->orphans_since = ULLONG_MAX;
+        ret_tree->members = tree_list(root->pid, since, &ret_tree->n_members);
+        return ret_tree->members != NULL;
+    }
+    /* A group that @root does not lead can have orphans of other scripts. Take only those that
+     * start from now on, such as a child that is forked between a scan and its parent's SIGTERM. */
+    ret_tree->orphans_since = root->group == root->pid ? root->start : process_ticks();
+    ret_tree->members = malloc(sizeof *root);
+    if (ret_tree->members == NULL)
+        return false;
+    ret_tree->members[ret_tree->n_members++] = *root;
+    return foreign_tree_update(ret_tree);
+}
+
+/* Returns true if @p is in the tree's process group and has been adopted. Its parent is then init
+ * or a subreaper, in another session. The other commands of a pipeline still have their shell. */
+static bool is_orphan_of(const struct foreign_tree *tree, const struct process *p)
+{
+    struct process parent;
+
+    return tree->group > 0 && p->group == tree->group && p->start >= tree->orphans_since &&
+           p->pid != p->group && p->pid != getpid() && process_read(p->parent, &parent) == 0 &&
+           parent.session != p->session;
+}
+
+bool foreign_tree_update(struct foreign_tree *tree)
+{
+    size_t n_all = 0, n_found = 0;
+    struct process *all = list_all(&n_all);
+
+    if (all == NULL)
+        return false;
+    for (const struct process *known = tree->members; known < tree->members + tree->n_members;
+         known++)
+        for (size_t i = n_found; i < n_all; i++)
+            if (all[i].pid == known->pid && all[i].start == known->start)
+                swap_processes(&all[i], &all[n_found++]);
+    for (size_t i = n_found; i < n_all; i++)
+        if (is_orphan_of(tree, &all[i]))
+            swap_processes(&all[i], &all[n_found++]);
+    free(tree->members);
+    tree->members = all;
+    tree->n_members = drop_zombies(all, gather_descendants(all, n_all, n_found, -1, 0));
+    return true;
+}
+
+void foreign_tree_signal(const struct foreign_tree *tree, int sig)
+{
+    for (size_t i = 0; i < tree->n_members; i++)
+        signal_process(&tree->members[i], sig);
 }
 
 void inherited_fds_init(void)

@@ -3,13 +3,18 @@
 #define CLI_SYS_PROCESS_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <sys/types.h>
 
 struct process {
     pid_t pid;
     pid_t parent;
+    pid_t group;
+    pid_t session;
     unsigned long long start; /* start time in clock ticks since boot; reveals a reused PID */
     char state;               /* as in proc(5): 'T' stopped, 't' traced, 'Z' zombie */
+    bool is_interactive_shell;
+    char name[16];
 };
 
 /* Reads the state of process @pid from /proc. Returns 0, or -1 if the process does not exist or is
@@ -32,11 +37,33 @@ int tree_signal(pid_t root, unsigned long long since, int sig);
 /* Sends SIGKILL to the descendants of @root, like tree_signal(), until only zombies remain. Returns
  * false if some survive for about 2 seconds, or if /proc cannot be read. */
 bool tree_kill(pid_t root, unsigned long long since);
+/* Returns the live descendants of @root, parents first, or NULL with errno set. Subtrees that
+ * started before @since are left out. The caller frees the array. */
+struct process *tree_list(pid_t root, unsigned long long since, size_t *ret_n);
 /* Returns the job-control shell that can resume the caller's process group, or 0. */
 pid_t tree_find_shell(void);
 bool tree_is_stopped(pid_t pid);
 /* Returns a stopped process among @root and its descendants, or 0. */
 pid_t tree_find_stopped(pid_t root);
+
+/* The processes that work for a process that is not the caller's child. The caller cannot adopt
+ * their orphans, so it remembers each process that it has seen. */
+struct foreign_tree {
+    struct process *members; /* parents first; the caller frees the array */
+    size_t n_members;
+    pid_t group;                      /* the process group in which orphans are looked for */
+    unsigned long long orphans_since; /* older orphans of that group belong to somebody else */
+};
+
+/* Finds @root, its descendants and the orphans that they have left in its process group. Of an
+ * interactive shell, finds only the commands that it has started after the clock tick @since. The
+ * caller is never a member. Returns false if /proc cannot be read. */
+bool foreign_tree_open(struct foreign_tree *ret_tree, const struct process *root,
+                       unsigned long long since);
+/* Forgets the members that have exited, and adds new ones. Returns false if /proc cannot be read.
+ */
+bool foreign_tree_update(struct foreign_tree *tree);
+void foreign_tree_signal(const struct foreign_tree *tree, int sig);
 
 /* Records which descriptors above stderr this process has inherited, for inherited_fds_close(). */
 void inherited_fds_init(void);

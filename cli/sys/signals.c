@@ -38,6 +38,16 @@ bool signals_read(int fd, struct signalfd_siginfo *ret_info)
     return false;
 }
 
+int signals_exit_code(int fd)
+{
+    struct signalfd_siginfo si;
+
+    while (signals_read(fd, &si))
+        if (signal_terminates((int)si.ssi_signo) && !signal_was_ignored((int)si.ssi_signo))
+            return 128 + (int)si.ssi_signo;
+    return 0;
+}
+
 void signals_restore(void)
 {
     (void)sigaction(SIGCHLD, &original_actions[SIGCHLD], NULL);

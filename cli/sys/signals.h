@@ -12,6 +12,9 @@ int signals_init(void);
 /* Reads one pending signal, or returns false if there is none. Skips a SIGPIPE or SIGXFSZ that this
  * process's own write has caused. */
 bool signals_read(int fd, struct signalfd_siginfo *ret_info);
+/* Reads the pending signals. Returns 128 + N if a terminating signal N is among them, otherwise 0.
+ */
+int signals_exit_code(int fd);
 /* Restores the signal mask and the SIGCHLD action from before signals_init(), so that the job
  * inherits the original ones. Async-signal-safe. */
 void signals_restore(void);

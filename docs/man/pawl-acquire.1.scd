@@ -6,12 +6,12 @@ pawl-acquire - acquire a lock and print a handle
 
 # SYNOPSIS
 
-pawl acquire [OPTION...] NAME
+pawl acquire --lease TIME [OPTION...] NAME
 
 # DESCRIPTION
 
 Acquire a lock, print a handle for pawl release and pawl hold, and exit.
-The lock is not renewed automatically. Prefer pawl run where possible.
+The lock is not renewed. Prefer pawl run or pawl hold, which renew it.
 
 # OPTIONS
 
@@ -19,7 +19,7 @@ The lock is not renewed automatically. Prefer pawl run where possible.
 	Wait timeout (default: forever).
 
 *--lease TIME*
-	Time until the lock expires (default: 30s).
+	Time until the lock expires (required). Give a time that is longer than the work.
 
 *--max-hold TIME|none*
 	Maximum hold, including renewal by pawl hold (default: 24h).
@@ -56,7 +56,7 @@ pawl release nightly "$handle"
 Renew the lock until the script exits, and then release it:
 
 ```
-handle=$(pawl acquire --wait 1m nightly) || exit
+handle=$(pawl acquire --lease 30s --wait 1m nightly) || exit
 pawl hold --for-pid $$ --background --owner "$handle" nightly || exit
 ```
 

@@ -11,7 +11,10 @@ pawl hold --for-pid PID [OPTION...] NAME
 # DESCRIPTION
 
 Acquire a lock, renew it while process PID runs, and release it when PID exits.
-Unlike pawl run, this does not stop the process if the lock is lost.
+
+If the lock is lost, cannot be renewed or reaches its maximum hold, PID and its descendants receive
+SIGTERM and then SIGKILL, as under pawl run. If PID is an interactive shell, it survives, and only
+the running commands that it has started after pawl hold are stopped.
 
 # OPTIONS
 
@@ -25,7 +28,13 @@ Unlike pawl run, this does not stop the process if the lock is lost.
 	Reenter as OWNER; a handle is also released when PID exits.
 
 *--max-hold TIME|none*
-	Release after this time even if PID is running (default: 24h).
+	Stop PID and release after this time (default: 24h).
+
+*--grace TIME*
+	Time from SIGTERM to SIGKILL, at most lease/3 (default: 5s).
+
+*--no-stop*
+	Let PID continue after a loss and after the maximum hold, and only print a message.
 
 *--min-hold TIME*
 	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
@@ -37,16 +46,18 @@ Unlike pawl run, this does not stop the process if the lock is lost.
 	Acquire one of N permits (a semaphore).
 
 *--wait, --lease, --label*
-	As for pawl acquire.
+	As for pawl run.
 
 # NOTES
 
-If pawl hold is terminated or the lock is revoked while PID is running, the lock is left to expire.
+If pawl hold itself is terminated, PID continues and the lock is left to expire. pawl hold can also
+miss a process whose parent has exited, and cannot stop another user's. Prefer pawl run where possible.
+
 The exit code is 1 if PID exits before the lock is acquired. Reentry does not extend the maximum
 hold. Each line of a Makefile recipe has its own shell, so the lock ends with that line.
 
-In process 1, such as a container's entry script, use pawl run instead. When process 1 exits, the
-kernel kills pawl hold before it can release, so the lock stays taken until its lease ends.
+In process 1, such as a container's entry script, use pawl run instead. pawl hold cannot stop
+process 1, and is killed with it before it can release the lock.
 
 # EXAMPLES
 

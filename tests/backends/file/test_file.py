@@ -368,6 +368,7 @@ def as_user(store):
             f"--groups={NOBODY}",
             f"{folder}/bin/pawl",
             "acquire",
+            "--lease=30s",
             "--wait",
             "0",
             name,

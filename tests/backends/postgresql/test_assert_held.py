@@ -229,8 +229,10 @@ def test_sweep_spares_a_checked_row(server, actor, connect):
 
 
 def test_downgrade_admits_readers_only_after_the_commit(server, connect, job):
-    writer = pawl(server, "acquire", "k", code=0).out.strip()
-    reader = pawl(server, "acquire", "--shared", "--owner", writer, "k", code=0).out.strip()
+    writer = pawl(server, "acquire", "--lease", "30s", "k", code=0).out.strip()
+    reader = pawl(
+        server, "acquire", "--lease", "30s", "--shared", "--owner", writer, "k", code=0
+    ).out.strip()
     cursor = connect(server.url)
     check(cursor, show(server)["token"])
     pawl(server, "release", "--owner", writer, "k", code=0)

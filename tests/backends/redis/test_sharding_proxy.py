@@ -289,7 +289,7 @@ def test_doctor_checks_each_shard_and_recommends_only_what_works(proxy):
 
 def test_ls_lists_all_shards_or_says_that_it_cannot(proxy):
     for name in ONE_NAME_PER_SHARD:
-        pawl(proxy, "acquire", name, code=0)
+        pawl(proxy, "acquire", "--lease", "30s", name, code=0)
     done = pawl(proxy, "ls", "--json", code=0)
     assert len(json.loads(done.out)) == 3 and done.err == ""
     hide_info(proxy)

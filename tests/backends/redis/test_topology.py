@@ -86,7 +86,7 @@ def test_roles_are_known_without_permission_for_info_and_role(pair):
         server("ACL", "SETUSER", "app", "on", ">Pw1", "~*", "+@all", "-@dangerous")
     pair[1]("CONFIG", "SET", "replica-read-only", "no")
     url = hosts(*reversed(pair)) + QUICK + ",user=app,password=Pw1"
-    pawl(url, "acquire", "k", code=0)
+    pawl(url, "acquire", "--lease", "30s", "k", code=0)
     assert pair[0]("EXISTS", "k")
     pair[1]("REPLICAOF", "NO", "ONE")
     assert "two primaries" in try_lock(url, "other", code=UNREACHABLE).err
@@ -138,7 +138,7 @@ def test_password_without_its_name_is_not_printed(pair):
 
 def test_prefix_may_be_chinese(pair):
     url = hosts(pair[0]) + ",prefix=前缀"
-    pawl(url, "acquire", "k", code=0)
+    pawl(url, "acquire", "--lease", "30s", "k", code=0)
     assert pair[0]("EXISTS", "前缀k") and "k" in pawl(url, "ls", code=0).out
 
 

@@ -214,8 +214,8 @@ def test_shared_owner_keeps_the_lock_on_its_own_majority(redlock, actor):
 
 
 def test_reentry_on_another_majority_survives_the_release_of_a_detached_hold(redlock):
-    outer = pawl(reaching(redlock, 0, 1, 2), "acquire", "-q", "k").out.strip()
-    inner = pawl(redlock.url, "acquire", "--owner", outer, "k").out.strip()
+    outer = pawl(reaching(redlock, 0, 1, 2), "acquire", "--lease", "30s", "-q", "k").out.strip()
+    inner = pawl(redlock.url, "acquire", "--lease", "30s", "--owner", outer, "k").out.strip()
     pawl(redlock.url, "release", "k", outer, code=0)
     assert all(node("EXISTS", "k") for node in redlock.members[:3])
     pawl(reaching(redlock, 0, 1, 2), "release", "k", inner, code=0)
@@ -269,7 +269,7 @@ def test_greedy_clients_take_turns_even_if_the_gate_fails(actor, fault):
 
 def test_path_selects_the_database(redlock):
     url = redlock.url.partition("?")[0] + "/3?recovery_period=0"
-    pawl(url, "acquire", "k", code=0)
+    pawl(url, "acquire", "--lease", "30s", "k", code=0)
     keyspaces = [node("INFO", "keyspace") for node in redlock.members]
     assert sum("db3:" in str(text) for text in keyspaces) >= 2
     await_copies(redlock.members, 0)
@@ -320,7 +320,7 @@ def test_administration_with_a_node_down(redlock, actor):
 
 
 def test_list_scans_a_majority(redlock):
-    pawl(reaching(redlock, 2, 3, 4), "acquire", "stock", code=0)
+    pawl(reaching(redlock, 2, 3, 4), "acquire", "--lease", "30s", "stock", code=0)
     for node in redlock.members[2:]:
         assert "stock" in pawl(redlock.url, "ls", code=0).out
         node("ACL", "SETUSER", "default", "-scan")

@@ -287,7 +287,7 @@ def test_unusable_server_gives_one_finding():
 
 
 def test_a_lock_under_a_similar_name_is_found(redis):
-    assert pawl(redis, "--prefix", "shop:", "acquire", "order:1").code == 0
+    assert pawl(redis, "--prefix", "shop:", "acquire", "--lease", "30s", "order:1").code == 0
     for words in (
         ["order:1"],
         ["--prefix", "shp:", "order:1"],
@@ -301,7 +301,7 @@ def test_a_lock_under_a_similar_name_is_found(redis):
     for words in (["rder:1"], ["order:2"], ["--prefix", "shop:", "order:1"]):
         assert "namesake" not in levels(diagnose(redis, *words)), words
     # If both spellings are held, two holders overlap.
-    assert pawl(redis, "acquire", "order:1\r").code == 0
+    assert pawl(redis, "acquire", "--lease", "30s", "order:1\r").code == 0
     for words in (["--prefix", "shop:", "order:1"], ["order:1\r"]):
         found = levels(diagnose(redis, "--symptom", "oversold", *words))
         assert found.get("namesake") == "info", (words, found)
@@ -390,7 +390,10 @@ def test_findings_for_a_held_lock(redis):
 
 def test_dead_and_stopped_holders_are_reported():
     """First the holder is a zombie. Then its job is stopped while the lock is still renewed."""
-    with Redis() as redis, started(redis, "hold", "--for-pid", str(os.getpid()), "k") as hold:
+    with (
+        Redis() as redis,
+        started(redis, "hold", "--for-pid", str(os.getpid()), "--no-stop", "k") as hold,
+    ):
         await_true(lambda: redis("EXISTS", "k"), "held")
         hold.kill()
         os.waitid(os.P_PID, hold.pid, os.WEXITED | os.WNOWAIT)
@@ -410,10 +413,10 @@ def test_detects_a_deadlock(redis):
     # Each owner holds one lock and waits for the other.
     owners = ["1" * 32, "2" * 32]
     for owner, key in zip(owners, "ab"):
-        assert pawl(redis, "acquire", "--owner", owner, key).code == 0
+        assert pawl(redis, "acquire", "--lease", "30s", "--owner", owner, key).code == 0
     with (
-        started(redis, "acquire", "--owner", owners[0], "b"),
-        started(redis, "acquire", "--owner", owners[1], "a"),
+        started(redis, "acquire", "--lease", "30s", "--owner", owners[0], "b"),
+        started(redis, "acquire", "--lease", "30s", "--owner", owners[1], "a"),
     ):
         await_true(lambda: levels(diagnose(redis, "a")).get("cycle") == "fail", "cycle")
         found = [f for f in diagnose(redis, "a", code=2) if f["id"] == "cycle"]

@@ -143,7 +143,7 @@ def test_names_of_locks_are_completed_in_real_shells(redis):
     source_it = f"source '{SOURCE}/cli/completion/pawl.bash'"
     load_it = f"fpath=('{SOURCE}/cli/completion' $fpath); autoload -Uz compinit; compinit -u -D"
     for key in ("order:42", "order:stock 7", "user:1", "订单:7"):
-        assert pawl(redis, "acquire", key).code == 0
+        assert pawl(redis, "acquire", "--lease", "30s", key).code == 0
     for words, setup in ((["bash", "--norc", "-i"], source_it), (["zsh", "-f", "-i"], load_it)):
         if shutil.which(words[0]) is None:
             raise unittest.SkipTest(f"{words[0]} is not installed")

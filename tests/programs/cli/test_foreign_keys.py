@@ -18,7 +18,7 @@ def test_a_key_without_an_expiry_is_an_error_even_if_quiet(redis, write):
         [*CRON, "k", "--", "echo"],
         ["run", "-qnE0", "k", "--", "echo"],
         ["run", "-q", "--wait", "300ms", "k", "--", "echo"],
-        ["acquire", "-q", "--wait", "0", "k"],
+        ["acquire", "--lease", "30s", "-q", "--wait", "0", "k"],
     ):
         done = pawl(redis, *command, code=REFUSED)
         assert "not a pawl lock" in done.err and "break --now --foreign" in done.err, done
@@ -36,7 +36,10 @@ def test_an_endless_wait_for_such_a_key_is_not_quiet(redis):
 def test_a_key_that_expires_is_busy_and_is_named(redis):
     redis("SET", "k", "secret", "PX", "60000")
     assert not pawl(redis, *CRON, "k", "--", "echo", code=0).text
-    for command in (["run", "-n", "k", "--", "true"], ["acquire", "--wait", "300ms", "k"]):
+    for command in (
+        ["run", "-n", "k", "--", "true"],
+        ["acquire", "--lease", "30s", "--wait", "300ms", "k"],
+    ):
         done = pawl(redis, *command, code=BUSY)
         assert "not a pawl lock" in done.err and "secret" not in done.err, done
 

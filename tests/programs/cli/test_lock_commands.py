@@ -126,7 +126,7 @@ def test_waiters_are_found_without_the_prefix(kind):
 
 
 def test_a_lock_from_acquire_is_neither_dead_nor_late(redis):
-    pawl(redis, "acquire", "k", code=0)
+    pawl(redis, "acquire", "--lease", "30s", "k", code=0)
     redis_format.shift_grant_time(redis, "k", -20000)
     redis("PEXPIRE", "k", "10000")
     assert [row["state"] for row in rows(redis)] == ["fixed-lease"]
@@ -156,7 +156,7 @@ def test_ls_hides_auxiliary_keys(redis):
 
 
 def test_backward_clock_step_gives_no_negative_age(redis):
-    assert pawl(redis, "acquire", "k").code == 0
+    assert pawl(redis, "acquire", "--lease", "30s", "k").code == 0
     redis_format.shift_grant_time(redis, "k", 3600000)
     assert rows(redis)[0]["held_ms"] == 0
 
@@ -180,7 +180,7 @@ def test_ls_reads_no_value_of_a_cache(redis):
     for i in range(300):
         redis("HSET", f"cache:{i}", "absexp", -1, "sldexp", -1, "data", "private")
     assert reads_of_ls() == without_cache
-    pawl(redis, "acquire", "cache:lock", code=0)
+    pawl(redis, "acquire", "--lease", "30s", "cache:lock", code=0)
     assert [row["name"] for row in rows(redis)] == ["cache:lock"]
 
 
@@ -235,7 +235,9 @@ def test_show_tolerates_malformed_queue_entries(redis):
 
 
 def test_short_lease_is_reported_late_before_it_expires(redis):
-    with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "1900ms", "k") as hold:
+    with started(
+        redis, "hold", "--for-pid", str(os.getpid()), "--no-stop", "--lease", "1900ms", "k"
+    ) as hold:
         await_true(lambda: redis("EXISTS", "k") == 1, "held")
         hold.send_signal(signal.SIGSTOP)
         found = await_true(lambda: {row["state"] for row in rows(redis)} - {"healthy"}, "a change")
@@ -336,7 +338,7 @@ def test_commands_agree_on_the_verdict(redis):
         assert "ALARM" in pawl(redis, "show", "k").out
         redis("PEXPIRE", "k", "25000")
     redis("DEL", "k")
-    owner = json.loads(pawl(redis, "acquire", "--json", "k").out)["owner"]
+    owner = json.loads(pawl(redis, "acquire", "--lease", "30s", "--json", "k").out)["owner"]
     compare("fixed-lease")
     redis_format.add_owner(redis, "k", "f" * 32)
     compare("corrupt")
@@ -358,7 +360,7 @@ def test_every_command_rejects_a_data_hash(redis):
         for command in (
             ["show", "u"],
             ["run", "u", "--", "true"],
-            ["acquire", "u"],
+            ["acquire", "--lease", "30s", "u"],
             ["break", "--now", "--yes", "u"],
             ["break", "--now", "--foreign", "--yes", "u"],
         ):
@@ -381,10 +383,10 @@ EVERY = [
     ["ls"],
     ["show", "k"],
     ["break", "--yes", "k"],
-    ["acquire", "--wait", "0", "new"],
+    ["acquire", "--lease", "30s", "--wait", "0", "new"],
     ["release", "k", "0" * 32],
     ["lease", "--for", "50ms", "k"],
-    ["hold", "--wait", "0", "--for-pid", str(os.getpid()), "new"],
+    ["hold", "--wait", "0", "--for-pid", str(os.getpid()), "--no-stop", "new"],
     ["verify", "--seconds", "1", "k"],
 ]
 
@@ -439,14 +441,14 @@ def test_break_revokes_the_inspected_grant_and_audits(redis, top):
 
 
 def test_break_fails_if_the_audit_line_cannot_be_written(redis):
-    assert pawl(redis, "acquire", "k").code == 0
+    assert pawl(redis, "acquire", "--lease", "30s", "k").code == 0
     done = pawl(redis, "break", "--yes", "--audit", "/dev/full", "k")
     assert done.code == REFUSED and "No space left" in done.err, done
 
 
 def test_audit_line_has_the_uid_of_a_user_without_a_name(redis):
     skip_unless_permitted("unshare", "--user", "--map-user=54321", PAWL, "--version")
-    assert pawl(redis, "acquire", "k").code == 0
+    assert pawl(redis, "acquire", "--lease", "30s", "k").code == 0
     done = subprocess.run(
         ["unshare", "--user", "--map-user=54321", PAWL, "break", "--yes", "--json", "k"],
         env=environment(redis, SUDO_USER=None),
@@ -487,7 +489,7 @@ def test_foreign_break_spares_a_new_holder(redis):
     with Terminal(PAWL, "break", "--now", "--foreign", "k", env=environment(redis)) as terminal:
         terminal.await_text("[y/N]")
         redis("DEL", "k")
-        assert pawl(redis, "acquire", "k").code == 0
+        assert pawl(redis, "acquire", "--lease", "30s", "k").code == 0
         terminal.type("y\n")
         assert terminal.end() == 1
     assert redis("EXISTS", "k") == 1
@@ -519,7 +521,7 @@ def test_acquire_and_release(redis):
     owner = done.out.strip()
     assert done.code == 0 and owner.endswith(":script"), done
     assert 18000 < redis("PTTL", "k") <= 20000
-    assert pawl(redis, "acquire", "--wait", "0", "k").code == BUSY
+    assert pawl(redis, "acquire", "--lease", "30s", "--wait", "0", "k").code == BUSY
     assert pawl(redis, "release", "k", "0" * 32).code == 1
     assert redis("EXISTS", "k") == 1
     assert pawl(redis, "release", "k", owner).code == 0
@@ -530,7 +532,7 @@ def test_acquire_and_release(redis):
 
 
 def test_acquire_has_its_whole_lease_after_a_wait(redis):
-    with held(redis) as run, started(redis, "acquire", "k") as waiter:
+    with held(redis) as run, started(redis, "acquire", "--lease", "30s", "k") as waiter:
         await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
         run.terminate()
         assert waiter.wait(10) == 0
@@ -539,7 +541,7 @@ def test_acquire_has_its_whole_lease_after_a_wait(redis):
 
 def test_reentry_after_the_lease_prints_a_warning(redis):
     owner = pawl(redis, "acquire", "--lease", "20s", "k").out.strip()
-    again = ("acquire", "--owner", owner, "k")
+    again = ("acquire", "--lease", "30s", "--owner", owner, "k")
     assert pawl(redis, *again).err == ""
     redis("DEL", "k")
     assert "acquired it again" in pawl(redis, *again).err
@@ -551,7 +553,7 @@ def test_reentry_after_the_lease_prints_a_warning(redis):
 
 
 def test_reentry_is_capped_by_the_maximum_hold(redis):
-    owner = pawl(redis, "acquire", "--max-hold", "20s", "k").out.strip()
+    owner = pawl(redis, "acquire", "--lease", "20s", "--max-hold", "20s", "k").out.strip()
     done = pawl(redis, "acquire", "--json", "--owner", owner, "--lease", "1h", "k")
     assert done.code == 0 and "maximum hold" in done.err, done
     assert json.loads(done.out)["lease_ms"] < 30000
@@ -560,7 +562,10 @@ def test_reentry_is_capped_by_the_maximum_hold(redis):
 def test_acquire_releases_if_the_handle_cannot_be_printed(redis):
     with open("/dev/full", "w", encoding="utf-8") as full:
         code = subprocess.call(
-            [PAWL, "acquire", "k"], env=environment(redis), stdout=full, stderr=subprocess.DEVNULL
+            [PAWL, "acquire", "--lease", "30s", "k"],
+            env=environment(redis),
+            stdout=full,
+            stderr=subprocess.DEVNULL,
         )
         assert code == REFUSED and redis("EXISTS", "k") == 0
 
@@ -636,7 +641,7 @@ def test_hold_keeps_the_lock_for_a_live_holder_after_the_first_has_exited(redis)
 
 
 def test_no_copy_of_a_handle_frees_the_lock_under_a_live_holder(redis):
-    handle = pawl(redis, "acquire", "k").out.strip()
+    handle = pawl(redis, "acquire", "--lease", "30s", "k").out.strip()
     with holding(redis, "--owner", handle) as owner:
         assert pawl(redis, "release", "k", owner).code == 1
         assert pawl(redis, "release", "k", "--owner", handle).code == 0
@@ -648,9 +653,9 @@ def test_no_copy_of_a_handle_frees_the_lock_under_a_live_holder(redis):
 
 
 def test_nested_release_leaves_the_outer_hold(redis):
-    handle = pawl(redis, "acquire", "k").out.strip()
+    handle = pawl(redis, "acquire", "--lease", "30s", "k").out.strip()
     for outer in (rows(redis)[0]["owner"], handle):
-        inner = pawl(redis, "acquire", "--owner", outer, "k").out.strip()
+        inner = pawl(redis, "acquire", "--lease", "30s", "--owner", outer, "k").out.strip()
         assert pawl(redis, "release", "k", inner).code == 0
         assert [row["count"] for row in rows(redis)] == [1]
     assert pawl(redis, "release", "other", handle).code == 1
@@ -659,7 +664,7 @@ def test_nested_release_leaves_the_outer_hold(redis):
 
 def test_release_hands_the_lock_to_the_next_waiter(redis):
     handle = pawl(redis, "acquire", "--lease", "10m", "k").out.strip()
-    with started(redis, "acquire", "--label", "next", "k") as waiter:
+    with started(redis, "acquire", "--lease", "30s", "--label", "next", "k") as waiter:
         await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
         waiter.send_signal(signal.SIGSTOP)
         assert pawl(redis, "release", "k", handle).code == 0
@@ -669,14 +674,14 @@ def test_release_hands_the_lock_to_the_next_waiter(redis):
 
 
 def test_release_works_during_a_recovery_period(redis):
-    handle = pawl(redis, "acquire", "k").out.strip()
+    handle = pawl(redis, "acquire", "--lease", "30s", "k").out.strip()
     recovering = redis.url + "?recovery_period=60s"
-    assert "recovery" in pawl(recovering, "acquire", "--wait", "0", "other").err
+    assert "recovery" in pawl(recovering, "acquire", "--lease", "30s", "--wait", "0", "other").err
     assert pawl(recovering, "release", "k", handle).code == 0 and redis("EXISTS", "k") == 0
 
 
 def test_release_reports_an_unreachable_store(redis):
-    handle = pawl(redis, "acquire", "k").out.strip()
+    handle = pawl(redis, "acquire", "--lease", "30s", "k").out.strip()
     for url in (
         "redis://127.0.0.1:1",
         "redis+cluster://127.0.0.1:1",
@@ -690,7 +695,7 @@ def test_release_reports_an_unreachable_store(redis):
 
 
 def test_release_frees_a_revoked_lock(redis):
-    handle = pawl(redis, "acquire", "k").out.strip()
+    handle = pawl(redis, "acquire", "--lease", "30s", "k").out.strip()
     assert pawl(redis, "break", "--yes", "k").code == 0
     assert pawl(redis, "release", "k", handle).code == 0
     assert redis("EXISTS", "k") == 0
@@ -708,7 +713,9 @@ def test_hold_reports_a_loss_before_the_process_exited(redis):
 
 
 def test_hold_releases_at_the_maximum_hold(redis):
-    with started(redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms", "k") as hold:
+    with started(
+        redis, "hold", "--for-pid", str(os.getpid()), "--no-stop", "--max-hold", "400ms", "k"
+    ) as hold:
         assert hold.wait(5) == MAX_HOLD
     await_true(lambda: redis("EXISTS", "k") == 0, "released")
 
@@ -716,7 +723,16 @@ def test_hold_releases_at_the_maximum_hold(redis):
 def test_maximum_hold_leaves_the_handle_of_a_live_process(redis):
     handle = pawl(redis, "acquire", "--lease", "10m", "k").out.strip()
     done = pawl(
-        redis, "hold", "--for-pid", str(os.getpid()), "--max-hold", "400ms", "--owner", handle, "k"
+        redis,
+        "hold",
+        "--for-pid",
+        str(os.getpid()),
+        "--no-stop",
+        "--max-hold",
+        "400ms",
+        "--owner",
+        handle,
+        "k",
     )
     assert done.code == MAX_HOLD and redis("EXISTS", "k") == 1, done
     assert pawl(redis, "release", "k", handle).code == 0 and redis("EXISTS", "k") == 0
@@ -738,7 +754,7 @@ def test_ls_fits_the_terminal_and_respects_no_color(redis):
             return terminal.text
 
     for name in ("long" * 100, "锁" * 100):
-        assert pawl(redis, "acquire", name).code == 0
+        assert pawl(redis, "acquire", "--lease", "30s", name).code == 0
     assert "\x1b[3" in listing(65535, TERM="xterm")
     assert "\x1b" not in listing(80, TERM="dumb")
     for columns in (40, 80):
@@ -749,7 +765,7 @@ def test_ls_fits_the_terminal_and_respects_no_color(redis):
 
 
 def test_ls_counts_locks_of_an_unknown_format_version(redis):
-    pawl(redis, "acquire", "k")
+    pawl(redis, "acquire", "--lease", "30s", "k")
     redis_format.write_lock_of_newer_format(redis, "newer")
     done = pawl(redis, "ls", "--json")
     assert done.code == 0 and len(json.loads(done.out)) == 1, done
@@ -758,7 +774,7 @@ def test_ls_counts_locks_of_an_unknown_format_version(redis):
 
 
 def test_hold_warns_that_the_original_maximum_hold_applies(redis):
-    owner = pawl(redis, "acquire", "--max-hold", "20s", "k").out.strip()
+    owner = pawl(redis, "acquire", "--lease", "20s", "--max-hold", "20s", "k").out.strip()
     job = subprocess.Popen(["sleep", "60"])
     with started(
         redis, "hold", "--for-pid", str(job.pid), "--max-hold", "none", "--owner", owner, "k"
@@ -770,7 +786,10 @@ def test_hold_warns_that_the_original_maximum_hold_applies(redis):
 
 
 def test_terminated_hold_does_not_release_under_a_live_process(redis):
-    assert pawl(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k").code == 0
+    assert (
+        pawl(redis, "hold", "--for-pid", str(os.getpid()), "--no-stop", "--background", "k").code
+        == 0
+    )
     hold = rows(redis)[0]["pid"]
     os.kill(hold, signal.SIGTERM)
     await_true(lambda: not alive(hold), "the exit of pawl hold", 10)
@@ -778,7 +797,9 @@ def test_terminated_hold_does_not_release_under_a_live_process(redis):
 
 
 def test_revoked_hold_does_not_release_under_a_live_process(redis):
-    with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "9s", "k") as hold:
+    with started(
+        redis, "hold", "--for-pid", str(os.getpid()), "--no-stop", "--lease", "9s", "k"
+    ) as hold:
         await_true(lambda: redis("EXISTS", "k") == 1, "held")
         assert pawl(redis, "break", "--yes", "k").code == 0
         assert hold.wait(10) == LOST
@@ -788,7 +809,10 @@ def test_revoked_hold_does_not_release_under_a_live_process(redis):
 def test_signal_or_process_exit_cancels_the_wait(redis):
     with held(redis):
         job = subprocess.Popen(["sleep", "60"])
-        for command in (["acquire", "k"], ["hold", "--for-pid", str(job.pid), "k"]):
+        for command in (
+            ["acquire", "--lease", "30s", "k"],
+            ["hold", "--for-pid", str(job.pid), "k"],
+        ):
             with started(redis, *command) as waiter:
                 await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
                 waiter.send_signal(signal.SIGTERM)
@@ -847,6 +871,7 @@ def test_killing_the_parent_cancels_a_background_wait(redis):
             "hold",
             "--for-pid",
             str(os.getpid()),
+            "--no-stop",
             "--background",
             "k",
             stderr=subprocess.DEVNULL,
@@ -860,7 +885,9 @@ def test_killing_the_parent_cancels_a_background_wait(redis):
 
 def test_killed_background_process_is_reported(redis):
     with held(redis):
-        with started(redis, "hold", "--for-pid", str(os.getpid()), "--background", "k") as hold:
+        with started(
+            redis, "hold", "--for-pid", str(os.getpid()), "--no-stop", "--background", "k"
+        ) as hold:
             await_true(lambda: rows(redis)[0]["n_waiters"] == 1, "a waiter")
             waiter = json.loads(pawl(redis, "show", "--json", "k").out)["waiters"][0]
             os.kill(waiter["pid"], signal.SIGKILL)

@@ -14,7 +14,9 @@ def show(redis):
 
 
 def test_readers_share_the_lock_and_exclude_writers(redis):
-    handles = [pawl(redis, "acquire", "--shared", "k").out.strip() for _ in range(2)]
+    handles = [
+        pawl(redis, "acquire", "--lease", "30s", "--shared", "k").out.strip() for _ in range(2)
+    ]
     assert try_run(redis, "-s").code == 0
     assert "2 holders (shared)" in pawl(redis, "ls").out
     for handle in handles:
@@ -24,7 +26,7 @@ def test_readers_share_the_lock_and_exclude_writers(redis):
 
 
 def test_nested_run_reenters_the_last_permit(redis):
-    assert pawl(redis, "acquire", "--limit", "2", "k").code == 0
+    assert pawl(redis, "acquire", "--lease", "30s", "--limit", "2", "k").code == 0
     outer = ["run", "--limit", "2", "k", "--", PAWL, "run", "-n", "--limit", "2"]
     assert pawl(redis, *outer, "k", "--", "true").code == 0
     assert pawl(redis, *outer, "--new-owner", "k", "--", "true").code == BUSY
@@ -36,7 +38,7 @@ def test_nested_upgrade_fails_instead_of_waiting(redis):
 
 
 def test_conflicting_limit_names_both_values(redis):
-    pawl(redis, "acquire", "--limit", "2", "k")
+    pawl(redis, "acquire", "--lease", "30s", "--limit", "2", "k")
     result = try_run(redis, "--limit", "5")
     assert result.code == REFUSED and "limit 5" in result.err and "limit 2" in result.err, result
 
@@ -51,7 +53,7 @@ def test_min_hold_runs_a_short_job_once(redis):
 
 def test_break_takes_one_holder_by_token_or_all(redis):
     for _ in range(3):
-        pawl(redis, "acquire", "--shared", "k")
+        pawl(redis, "acquire", "--lease", "30s", "--shared", "k")
     tokens = [holder["token"] for holder in show(redis)["holders"]]
     assert pawl(redis, "break", "--yes", "--token", str(tokens[1]), "k").code == 0
     assert [holder["revoked"] for holder in show(redis)["holders"]] == [False, True, False]

@@ -156,7 +156,7 @@ def test_redis_url_is_the_last_fallback(tmp_path, redis):
 def test_config_values_are_never_truncated(tmp_path, redis):
     config = tmp_path / "config"
     config.write_text("quiet = no\n  prefix =" + " " * 300 + "'a ;b #c' # comment\n")
-    assert pawl(redis, "acquire", "--config", str(config), "k").code == 0
+    assert pawl(redis, "acquire", "--lease", "30s", "--config", str(config), "k").code == 0
     assert redis("EXISTS", "a ;b #ck") == 1
     config.write_text("prefix = " + "x" * 10000 + "\n")
     done = pawl(redis, "ls", "--config", str(config))
@@ -297,7 +297,7 @@ def test_passwords_from_files_and_pipes(top):
         empty = os.path.join(top, "empty")
         with open(empty, "w", encoding="utf-8"):
             pass
-        for command in ("ls", "show --json", "doctor", "acquire", "verify --seconds 1"):
+        for command in ("ls", "show --json", "doctor", "acquire --lease 30s", "verify --seconds 1"):
             for file, good in (("<(echo right)", True), (empty, False), ("/none", False)):
                 key = "" if command == "ls" else "k"
                 done = subprocess.run(
@@ -374,12 +374,12 @@ def test_full_or_closed_output_is_a_failure():
 
 
 def test_closed_stdout_fails_without_writing_to_a_socket(redis):
-    assert pawl(redis, "acquire", "held").code == 0
+    assert pawl(redis, "acquire", "--lease", "30s", "held").code == 0
     for command in (
         "ls",
         "show held",
         "doctor held",
-        "acquire free",
+        "acquire --lease 30s free",
         "acl",
         "lease --for 100ms held",
         "verify --seconds 1 v",
@@ -476,9 +476,9 @@ def test_mistyped_password_option_is_not_echoed(top):
         "run -shared k -- echo",
         "run -shard k -- echo",
         "run -url x k -- echo",
-        "acquire --pre x k",
-        "acquire k -shared",
-        "acquire k 5m",
+        "acquire --lease 30s --pre x k",
+        "acquire --lease 30s k -shared",
+        "acquire --lease 30s k 5m",
     ],
 )
 def test_a_mistyped_command_line_locks_and_runs_nothing(redis, line):
@@ -492,7 +492,7 @@ def test_an_address_is_not_taken_for_a_lock_name(redis, command):
     for address in ("rediss://:secret77@other", "other:6379,password=secret77"):
         done = pawl(redis, command, address, code=USAGE)
         assert "--url" in done.err and "secret77" not in done.text, done
-    pawl(redis, "acquire", "https://example.com/page", code=0)
+    pawl(redis, "acquire", "--lease", "30s", "https://example.com/page", code=0)
 
 
 def test_help_and_error_name_the_system_config_file():

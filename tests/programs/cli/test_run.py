@@ -221,7 +221,10 @@ def test_nested_run_reenters_only_the_same_lock(redis):
 
 
 def test_unreleased_reentry_is_reported(redis):
-    for command, expected in (("acquire", True), ("hold --background --for-pid $$", False)):
+    for command, expected in (
+        ("acquire --lease 30s", True),
+        ("hold --background --for-pid $$", False),
+    ):
         line = f'"$0" {command} --owner "$PAWL_OWNER" k; true'
         done = pawl(redis, "run", "k", "--", "sh", "-c", line, PAWL)
         assert done.code == 0 and ("reentered the lock" in done.err) == expected, done
@@ -336,7 +339,7 @@ def test_background_processes_are_stopped_before_the_release(redis, top):
         f"sleep 300 & echo $! >>{pids}; setsid sleep 300 & echo $! >>{pids}; "
         f"(sleep 300 & echo $! >>{pids}) & wait %3; exit 5"
     )
-    done = pawl(redis, "run", "--quiet", "k", "--", "sh", "-c", line)
+    done = pawl(redis, "run", "--quiet", "--leftover", "stop", "k", "--", "sh", "-c", line)
     assert done.code == 5 and "left" in done.err, done
     assert not [pid for pid in read_file(pids).split() if alive(pid)]
     assert redis("EXISTS", "k") == 0
@@ -348,7 +351,7 @@ def test_output_filter_can_finish_after_the_job(redis, top):
     line = f"seq 999 > >(while read -r line; do echo $line; done >{log})"
 
     def is_read():
-        done = pawl(redis, "run", "k", "--", "bash", "-c", line)
+        done = pawl(redis, "run", "--leftover", "stop", "k", "--", "bash", "-c", line)
         assert done.code == 0, done
         return done.err == "" and read_file(log).endswith("\n999\n")
 
@@ -363,7 +366,10 @@ def test_a_background_process_that_ignores_term_is_killed(redis, top):
         f"until [ -s {pids} ]; do :; done"
     )
     begun = time.monotonic()
-    assert pawl(redis, "run", "--grace", "1s", "k", "--", "sh", "-c", line).code == 0
+    assert (
+        pawl(redis, "run", "--leftover=stop", "--grace", "1s", "k", "--", "sh", "-c", line).code
+        == 0
+    )
     # Half a second to exit, then SIGTERM and the full grace period.
     assert 1.5 <= time.monotonic() - begun < 5
     assert redis("EXISTS", "k") == 0
@@ -535,7 +541,10 @@ def test_waiting_for_possible_data_prints_a_warning(redis):
 def test_warns_when_waiting_for_an_ancestor(redis):
     """sudo and env -i remove PAWL_OWNER, and pawl acquire never reads it."""
     bare = ["env", "-i", f"PAWL_URL={redis.url}"]
-    for inner in ([*bare, PAWL, "run", "k", "--", "true"], [PAWL, "acquire", "--wait", "1m", "k"]):
+    for inner in (
+        [*bare, PAWL, "run", "k", "--", "true"],
+        [PAWL, "acquire", "--lease", "30s", "--wait", "1m", "k"],
+    ):
         with started(redis, "run", "--pass-url", "k", "--", *inner) as run:
             assert b"waiting for 'k': held by" in run.stderr.readline()
             assert b"PAWL_OWNER" in run.stderr.readline()
@@ -551,7 +560,10 @@ def test_warns_about_suspicious_lock_names(redis):
         (["order:$ID"], "variable"),
         (["--prefix", "shop:", "order: 1"], None),
     ):
-        for done in (pawl(redis, "run", *words, "--", "true"), pawl(redis, "acquire", *words)):
+        for done in (
+            pawl(redis, "run", *words, "--", "true"),
+            pawl(redis, "acquire", "--lease", "30s", *words),
+        ):
             assert done.code == 0 and (expected or "") in done.err, (words, done)
             assert expected is not None or done.err == "", (words, done)
         assert pawl(redis, "run", "-q", "-n", *words, "--", "true").err == "", words

@@ -158,7 +158,7 @@ def test_max_hold_stops_the_job_before_the_next_grant(redis):
 
 @pytest.mark.parametrize(
     "command",
-    [["run", "k", "--", "sleep", "30"], ["hold", "--for-pid", str(os.getpid()), "k"]],
+    [["run", "k", "--", "sleep", "30"], ["hold", "--for-pid", str(os.getpid()), "--no-stop", "k"]],
     ids=["run", "hold"],
 )
 def test_max_hold_is_announced_and_both_lines_name_the_option(redis, command):

@@ -64,7 +64,16 @@ def run_once(redis, lease_ms, disturb, fails=""):
         job = f"echo $$ >>{pids}; sleep 300 >&- 2>&- & echo $! >>{pids}; wait"
         env = environment(redis, **preload(SHIM, top), PAWL_CALLS=calls, PAWL_CALL_FAILS=fails)
         with started(
-            redis, "run", "--lease", f"{lease_ms}ms", "k", "--", "sh", "-c", job, env=env
+            redis,
+            "run",
+            "--leftover=stop",
+            f"--lease={lease_ms}ms",
+            "k",
+            "--",
+            "sh",
+            "-c",
+            job,
+            env=env,
         ) as run:
             await_true(lambda: len(pids_in(pids)) == 2 or run.poll() is not None, "the job")
             if run.poll() is None:

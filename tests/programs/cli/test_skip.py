@@ -11,7 +11,9 @@ from redis_format import write_lock
 from stores.redlock import Redlock
 
 
-@pytest.mark.parametrize("command", [["run", "k", "--", "true"], ["acquire", "k"]])
+@pytest.mark.parametrize(
+    "command", [["run", "k", "--", "true"], ["acquire", "--lease", "30s", "k"]]
+)
 def test_min_hold_does_not_wait_by_default(redis, command):
     pawl(redis, "run", "--min-hold", "10m", "k", "--", "true", code=0)
     pawl(redis, command[0], "--min-hold", "10m", *command[1:], code=BUSY)
@@ -57,7 +59,10 @@ def write_votes(store, owners):
 def test_votes_with_equal_tokens_are_not_one_holder(owners, tmp_path):
     with Redlock(size=len(owners)) as store:
         write_votes(store, owners)
-        assert "the votes are split" in pawl(store, "acquire", "--wait", "0", "k", code=BUSY).err
+        assert (
+            "the votes are split"
+            in pawl(store, "acquire", "--lease", "30s", "--wait", "0", "k", code=BUSY).err
+        )
         with started(
             store, "run", "--on-busy", "skip", "k", "--", "touch", tmp_path / "ran"
         ) as run:

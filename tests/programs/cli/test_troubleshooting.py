@@ -101,7 +101,9 @@ def test_lease_mistakes(redis):
         os.kill(supervisor, signal.SIGKILL)
         run.wait(10)
         expect_output(redis, "Crashed holder", "order:3")
-    with started(redis, "hold", "--for-pid", str(os.getpid()), "--lease", "8s", "order:4") as hold:
+    with started(
+        redis, "hold", "--for-pid", str(os.getpid()), "--no-stop", "--lease", "8s", "order:4"
+    ) as hold:
         await_true(lambda: redis("EXISTS", "order:4"), "held")
         os.kill(hold.pid, signal.SIGSTOP)
         expect_output(redis, "No renewal", "order:4")

@@ -54,7 +54,7 @@ def test_verify_reports_a_busy_lock(redis):
 
 
 def test_verify_waits_for_a_reply_that_arrives_after_the_end_of_the_run(redis):
-    assert pawl(redis, "acquire", "k").code == 0
+    assert pawl(redis, "acquire", "--lease", "30s", "k").code == 0
     with started(redis, "verify", "--clients", "1", "--seconds", "2", "--json", "k") as verify:
         await_true(lambda: queued(redis), "the client waits")
         redis("MULTI")

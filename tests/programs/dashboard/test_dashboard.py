@@ -225,7 +225,7 @@ def test_stuck_holders_come_first_with_the_verdicts_of_ls(redis, tmp_path):
 def test_uses_the_config_file_of_the_command(redis, tmp_path):
     config = tmp_path / "pawl.conf"
     config.write_text(f"url = {redis.url}\nprefix = shop:\naudit = /dev/null\njson = no\n")
-    pawl(None, "acquire", "--config", config, "k", code=0)
+    pawl(None, "acquire", "--lease", "30s", "--config", config, "k", code=0)
     with Dashboard(tmp_path, None, config=config) as board:
         assert [lock["name"] for lock in board.api("locks")["locks"]] == ["k"]
 
