@@ -12,7 +12,7 @@ pawl init [OPTION...]
 
 Prepare a new store. On Redis with recovery_period, this skips the first wait.
 On PostgreSQL it creates, repairs or upgrades the schema, so run it as the
-schema's owner.
+schema's owner or a member of that role.
 Use the same URL and prefix as the clients.
 
 Run it once, before any lock is held. Do not put it in a startup script: a server that restarted

@@ -91,7 +91,7 @@ int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASO
 
 void pawli_pg_explain_schema_error(int error, const char *cause, char *detail, size_t size)
 {
-    if (error == PAWL_ENOPERM)
+    if (error == PAWL_ENOPERM && strstr(cause, "run: ") == NULL)
         (void)snprintf(
             detail, size,
             "cannot create or repair the schema pawl (%.80s); run `pawl init` or the script postgresql.sql as a user who may",

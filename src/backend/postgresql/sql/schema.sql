@@ -2,7 +2,8 @@
 --
 -- The first acquire runs this script if the schema is missing and its user may create it. Otherwise
 -- run it as any user who may; it needs no superuser. Run it again to repair or upgrade the schema.
--- Then give the application's user access:
+-- If that user has the privilege through a role, the role owns the schema, and all its members may
+-- lock. Give other users access like this:
 --
 --     GRANT USAGE ON SCHEMA pawl TO app;
 --     GRANT EXECUTE ON ALL ROUTINES IN SCHEMA pawl TO app;
@@ -37,6 +38,7 @@ SET LOCAL search_path = pg_catalog, pg_temp;
 
 DO $$
 DECLARE
+    owners      name[];
     other_owner regrole;
 BEGIN
     -- Several clients may run this script at once, so serialize them. The advisory locks on lock
@@ -48,6 +50,48 @@ BEGIN
     -- A repair may have to lock a table. All clients wait behind it while it waits for that lock,
     -- so keep the wait short.
     SET LOCAL lock_timeout = '200ms';
+
+    -- Logins that rotate, as those of Vault and AWS do, get their privileges from a shared role. If
+    -- one of them owned the schema, the next could not lock, and DROP OWNED would delete held
+    -- locks. So install as the role that entitles this user to install. Its members gain nothing,
+    -- because each of them could have created the schema.
+    WITH parent (owner, acl) AS ( -- of the installed routines, else the schema, else the database
+        SELECT owner, acl FROM (
+            SELECT 1, proowner, NULL::aclitem[] FROM pg_proc
+            WHERE pronamespace = (SELECT oid FROM pg_namespace WHERE nspname = 'pawl')
+            UNION ALL SELECT 2, nspowner, nspacl FROM pg_namespace WHERE nspname = 'pawl'
+            UNION ALL SELECT 3, datdba, datacl FROM pg_database WHERE datname = current_database()
+        ) p (rank, owner, acl) ORDER BY rank LIMIT 1
+    ), entitled AS (
+        SELECT r.oid, rolname, r.oid = owner AS is_owner FROM parent, pg_roles r
+        WHERE (r.oid = owner OR r.oid IN (SELECT grantee FROM aclexplode(acl)
+                                          WHERE privilege_type = 'CREATE'))
+          AND rolname !~ '^pg_' AND pg_has_role(r.oid, 'USAGE')
+          -- Since PostgreSQL 16, a member may lack the right to SET ROLE.
+          AND pg_has_role(session_user, r.oid,
+                          CASE WHEN current_setting('server_version_num')::integer < 160000
+                               THEN 'MEMBER' ELSE 'SET' END)
+          -- An administrator must not run routines that a lesser role can replace (connect.sql).
+          AND NOT EXISTS (
+              SELECT FROM pg_roles admin
+              WHERE (rolsuper OR rolcreaterole OR rolname ~ '^pg_.*_server_(files|program)$')
+                AND pg_has_role(session_user, admin.oid, 'MEMBER')
+                AND NOT pg_has_role(r.oid, admin.oid, 'MEMBER'))
+    )
+    -- Prefer the parent's owner, and then a grantee to the roles that it is a member of.
+    SELECT array_agg(rolname ORDER BY rolname) INTO owners FROM entitled e
+    WHERE is_owner OR NOT EXISTS (
+        SELECT FROM entitled other
+        WHERE other.is_owner OR other.oid <> e.oid AND pg_has_role(other.oid, e.oid, 'USAGE'));
+    IF cardinality(owners) > 1 THEN
+        RAISE 'both % and % could own the schema pawl; to choose one, run: % %',
+              quote_ident(owners[1]), quote_ident(owners[2]),
+              CASE WHEN to_regnamespace('pawl') IS NULL THEN 'CREATE SCHEMA pawl AUTHORIZATION'
+                   ELSE 'ALTER SCHEMA pawl OWNER TO' END, quote_ident(owners[1])
+        USING ERRCODE = '42501';
+    ELSIF owners[1] <> current_user THEN
+        PERFORM set_config('role', owners[1], true);
+    END IF;
 
     -- CREATE SCHEMA IF NOT EXISTS would need the CREATE privilege even if the schema exists.
     IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'pawl') THEN
