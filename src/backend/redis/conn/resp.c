@@ -17,10 +17,13 @@
 /* The longest RESP header line: a type byte, a number, CR and LF. */
 #define HEADER_MAX (PAWLI_DECIMAL_SIZE + 2)
 
-/* Limits on a single reply, so that a faulty server cannot exhaust the client's memory. The replies
- * of pawl's scripts stay below 100 kB. */
-#define REPLY_BYTES_MAX ((size_t)1024 * 1024)
-#define REPLY_ELEMENTS_MAX (REPLY_BYTES_MAX / 4)
+/* Limits on a single reply, so that a faulty server cannot exhaust the client's memory. The largest
+ * real replies are CLIENT LIST, with about 400 bytes for each client, and CLUSTER SLOTS, with up to
+ * 16,384 ranges and 7 elements for each node of a range. The limits allow 300,000 clients, and 17
+ * nodes for each range. */
+#define REPLY_BYTES_MAX ((size_t)128 * 1024 * 1024)
+#define REPLY_ELEMENTS_MAX ((size_t)2 * 1024 * 1024)
+#define REPLY_LINE_MAX ((size_t)64 * 1024) /* for a status, an error or a number */
 #define REPLY_DEPTH_MAX 7
 
 /* Appends a RESP header line such as "$5\r\n", followed by room for @len bytes. Returns a pointer
@@ -156,6 +159,19 @@ int pawli_replies_feed(struct pawli_replies *replies, const void *data, size_t l
     return redisReaderFeed(replies->reader, data, len) == REDIS_OK ? 0 : PAWL_ENOMEM;
 }
 
+/* Tests whether the parser waits for the end of a line that is too long. hiredis searches such a
+ * line from its start after every read, which takes quadratic time. A bulk string is not searched,
+ * and is recognized by the end of its header. */
+static bool has_overlong_line(const redisReader *reader)
+{
+    if (reader->len - reader->pos <= REPLY_LINE_MAX)
+        return false;
+    for (size_t i = reader->pos; i < reader->pos + HEADER_MAX; i++)
+        if (memcmp(reader->buf + i, "\r\n", 2) == 0)
+            return false;
+    return true;
+}
+
 int pawli_replies_next(struct pawli_replies *replies, redisReply **ret_reply)
 {
     void *reply = NULL;
@@ -165,6 +181,8 @@ int pawli_replies_next(struct pawli_replies *replies, redisReply **ret_reply)
                                                                             : PAWL_EPROTOCOL;
     if (reply != NULL)
         replies->n_bytes = replies->n_elements = 0;
+    else if (has_overlong_line(replies->reader))
+        return PAWL_EPROTOCOL;
     *ret_reply = reply;
     return 0;
 }
