@@ -26,6 +26,9 @@
 #include "util/timers.h"
 
 #define PACKETS_PER_ITERATION 256
+#define QUOTA_EXCEEDED (-125) /* the server's error code, which zookeeper.h lacks */
+#define CLOSED_BY_SERVER                                                                           \
+    "the server closed the new connection; it may have no quorum, or this host may have reached maxClientCnxns (60 by default)"
 
 static struct pawli_loop *loop_of(const struct pawli_zk_session *s)
 {
@@ -93,6 +96,7 @@ void *pawli_zk_replied(int rc, const void *data)
 
     task->rc = rc;
     task->denied |= rc == ZNOAUTH;
+    task->is_over_quota |= rc == QUOTA_EXCEEDED;
     if (rc == ZCONNECTIONLOSS || rc == ZOPERATIONTIMEOUT || rc == ZSESSIONEXPIRED ||
         rc == ZSESSIONMOVED || rc == ZAUTHFAILED || rc == ZCLOSING)
         s->connection_error = rc;
@@ -126,6 +130,9 @@ void pawli_zk_fail(struct pawli_zk_task *task, int rc)
     if (task->denied)
         task->fail(task, PAWL_ENOPERM,
                    "a ZooKeeper ACL denies the request; check the user name, password and chroot");
+    else if (task->is_over_quota)
+        task->fail(task, PAWL_ENOSPACE,
+                   "a ZooKeeper quota is exceeded; see listquota for the chroot and its parents");
     else
         task->fail(task, rc == ZNOCHILDRENFOREPHEMERALS ? PAWL_EWRONGTYPE : PAWL_ESERVER,
                    zerror(rc));
@@ -368,6 +375,7 @@ static void dial_next_address(struct pawli_zk_session *s)
     s->untried = address->next;
     s->state = PAWLI_ZK_CONNECTING;
     s->dialed_ns = pawli_boot_ns();
+    s->was_accepted = false;
     if (pawli_address_host(address, host, sizeof host)) {
         (void)snprintf(server, sizeof server, "%s:%u", host,
                        (unsigned)s->store->endpoints[s->endpoint].port);
@@ -446,11 +454,25 @@ static void start_attempt(struct pawli_zk_session *s)
 
 /* ---- Event loop ---- */
 
+/* Checks whether the server has accepted the TCP connection. libzookeeper reports a refused and a
+ * closed connection alike, but they have different causes. A server at its connection limit resets
+ * the connection, possibly before this check. */
+static void check_accepted(struct pawli_zk_session *s)
+{
+    int rc = pawli_socket_check_connected(s->fd);
+
+    s->was_accepted = rc > 0 || (rc < 0 && pawli_error_is_reset(pawli_last_error()));
+    if (rc < 0)
+        s->connection_error = ZCONNECTIONLOSS;
+}
+
 static void process_socket(struct pawli_zk_session *s, unsigned what)
 {
     int events = ZOOKEEPER_READ | ((what & PAWLI_OUT) != 0 ? ZOOKEEPER_WRITE : 0);
     int rc = ZOK;
 
+    if (!s->was_accepted)
+        check_accepted(s);
     for (int i = 0; i < PACKETS_PER_ITERATION && rc == ZOK && s->connection_error == ZOK; i++)
         rc = zookeeper_process(s->handle, events);
     if (s->state == PAWLI_ZK_CONNECTING && s->id.client_id != 0 &&
@@ -479,11 +501,12 @@ static void check_connection(struct pawli_zk_session *s)
 
     if (s->connection_error == ZAUTHFAILED)
         disconnect(s, PAWL_EAUTH, "the server rejects digest authentication");
-    else if (s->connection_error != ZOK)
+    else if (s->connection_error != ZOK && s->state == PAWLI_ZK_CONNECTING)
         disconnect(s, PAWL_ECONNECT,
-                   s->state == PAWLI_ZK_CONNECTING
-                       ? "connection refused or closed; is ZooKeeper running, with a quorum?"
-                       : zerror(s->connection_error));
+                   s->was_accepted ? CLOSED_BY_SERVER
+                                   : "connection refused or unreachable; is ZooKeeper running?");
+    else if (s->connection_error != ZOK)
+        disconnect(s, PAWL_ECONNECT, zerror(s->connection_error));
     else if (pawli_boot_ns() >= s->deadline_ns)
         disconnect(s, PAWL_ECONNECT, PAWLI_NO_REPLY);
     else if (pawli_loop_watch(loop_of(s), &s->watch, s->fd,

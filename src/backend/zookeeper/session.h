@@ -74,8 +74,9 @@ struct pawli_zk_task {
     void (*fail)(struct pawli_zk_task *task, int error, const char *detail);
 
     struct pawli_zk_session *session;
-    int rc;      /* ZooKeeper's result for the latest reply */
-    bool denied; /* an ACL has denied one of the task's requests (ZNOAUTH) */
+    int rc;             /* ZooKeeper's result for the latest reply */
+    bool denied;        /* an ACL has denied one of the task's requests (ZNOAUTH) */
+    bool is_over_quota; /* a hard quota has refused one of them */
     size_t n_pending;
     int64_t submitted_ns;
     struct pawli_list link;
@@ -115,6 +116,7 @@ struct pawli_zk_session {
      * overdue. */
     int64_t deadline_ns;
     int64_t dialed_ns;
+    bool was_accepted; /* the server has accepted the TCP connection of this attempt */
     size_t n_failures; /* failed connection attempts since the last successful one */
     struct pawli_backoff backoff;
     /* The pending DNS lookup of each endpoint. A slow one is kept for the next connection

@@ -604,6 +604,33 @@ def test_acquire_that_was_never_sent_needs_no_cleanup():
 
 
 @pytest.mark.slow
+def test_connection_limit_is_named_only_if_the_server_accepts_and_closes():
+    with ZooKeeper(settings={"maxClientCnxns": 3}) as store, contextlib.ExitStack() as stack:
+        for i in range(3):
+            stack.enter_context(Job(store.url, "--wait", "40s", name=f"k{i}")).token()
+        url = store.url + "&connect_timeout=1s"
+        assert "maxClientCnxns (60 by default)" in try_lock(url, code=UNREACHABLE).err
+        store.members[0].kill()
+        refused = try_lock(url, code=UNREACHABLE).err
+        assert "is ZooKeeper running?" in refused and "maxClientCnxns" not in refused
+
+
+def test_exceeded_quota_is_named_and_harms_no_held_lock(actor):
+    """The quota has room for the chroot, and for one lock's parent node and holder."""
+    with ZooKeeper(settings={"enforceQuota": "true"}) as store, Clients(store) as zk:
+        zk.kazoo.ensure_path(zk.chroot)
+        quota = f"/zookeeper/quota{zk.chroot}/zookeeper_"
+        zk.kazoo.create(quota + "limits", b"count=-1,bytes=-1=;countHardLimit=3", makepath=True)
+        zk.kazoo.create(quota + "stats", b"count=0,bytes=0")
+        client = actor(zk.url + "&command_timeout=10s")
+        client.hold("a")
+        assert "quota is exceeded" in try_lock(zk.url, "other", code=REFUSED).err
+        assert actor(zk.url).acquire("second", wait=0) == "PAWL_ENOSPACE"
+        assert client.release("a") == "PAWL_OK"
+        await_true(lambda: try_lock(zk.url, "other").code == 0, "a lock within the quota")
+
+
+@pytest.mark.slow
 def test_curator_and_pawl_exclude_each_other():
     command = java(
         *(

@@ -88,10 +88,10 @@ class Server(Member):
 
 
 class ZooKeeper(Store):
-    def __init__(self, folder=None, size=None, tick_ms=250):
+    def __init__(self, folder=None, size=None, tick_ms=250, settings=None):
         super().__init__(folder)
         self.size = size or (1 if self.temporary else 3)
-        self.tick_ms = tick_ms
+        self.tick_ms, self.settings = tick_ms, settings or {}
 
     def quorum_port(self, _source, target):
         """The port at which one member reaches another as its leader. Override to add a proxy."""
@@ -114,6 +114,7 @@ class ZooKeeper(Store):
                 "4lw.commands.whitelist": "srvr,dump,cons",
                 "preAllocSize": 1024,
                 "forceSync": "no" if self.temporary else "yes",
+                **self.settings,
             }
             for peer in self.members if self.size > 1 else []:
                 port = peer.quorum_port if peer is member else self.quorum_port(member, peer)
