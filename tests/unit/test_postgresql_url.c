@@ -22,7 +22,9 @@ static int read_address(const char *text)
     (void)clean_up(NULL);
     opts = (struct pawl_client_options){ PAWL_SIZE };
     if (pawli_url_parse(&url, text) < 0 || pawli_url_apply_options(&url, &opts) < 0 ||
-        pawli_pg_address_init(&address, &url, &opts) < 0)
+        pawli_pg_address_init(&address, &url, &opts) < 0 ||
+        pawli_pg_address_pass_on(&address, &url, "requirepeer") < 0 ||
+        pawli_pg_address_pass_on(&address, &url, "replication") < 0)
         return PAWL_EURL;
     return pawli_url_check_unused(&url);
 }
@@ -30,7 +32,11 @@ static int read_address(const char *text)
 static void secrets_are_redacted_or_removed(void **state)
 {
     static const char *const cases[][3] = {
-        { "postgres://app@db/shop", "postgresql://app@db/shop", "postgres://app@db/shop" },
+        { "postgres://app@db/shop", "postgresql://db/shop", "postgres://app@db/shop" },
+        { "postgres://a;S3:cret@db/shop", "postgresql://:***@db/shop", "postgres://a;S3@db/shop" },
+        { "Host=db;Database=a,Pwd:S3cret", "postgresql://db/***", "Host=db;Database=a,Pwd:S3cret" },
+        { "postgres://db?scram_client_key=S3cret=&oauth_client_secret=S3cret&oauth_client_id=a",
+          "postgresql://db", "postgres://db?oauth_client_id=a" },
         { "postgresql://app:S3#cr?et@a:1,[::1]:5432/shop?sslmode=require&prefix=a:",
           "postgresql://app:***@a:1,[::1]/shop?sslmode=require&prefix=a:",
           "postgresql://app@a:1,[::1]:5432/shop?sslmode=require&prefix=a:" },
@@ -70,7 +76,8 @@ static void settings_become_libpq_keywords(void **state)
         { "postgresql://db?ssl=true&sslmode=verify-ca", "sslmode=verify-ca " },
         { "postgresql+asyncpg://db?ssl=verify-full", "sslmode=verify-full " },
         { "postgresql://db?sslrootcert=a&ca_file=b&sslcert=c", "sslrootcert=b sslcert=c sslpass" },
-        { "postgresql://db?sslcrl=a&requirepeer=b", "requirepeer=b sslcrl=a " },
+        { "postgresql://db?sslcrl=a&requirepeer=b", "sslcrl=a sslpassword=none requirepeer=b " },
+        { "postgresql://db?require_auth=oauth", "require_auth=oauth " },
         { "Host=db;SSL Certificate=a.pem;SSL Password=b",
           "sslcert=a.pem sslkey=a.pem sslpassword=b " },
         { "Host=db;SSL Negotiation=Direct", "sslnegotiation=direct " },
@@ -159,6 +166,9 @@ static void errors_name_the_rule_and_no_secret(void **state)
         { "Host=db;Username=app,Pass=S3cret", "semicolons" },
         { "Host=db;Password=a;S3cret", "quotes" },
         { "Host=db;Password=a;S3cret=b", "after \"password\"" },
+        { "Host=db;Password S3cret=b", "password=" },
+        { "Host=db;PwdS3cret=b", "password=" },
+        { "postgresql://db?password-S3cret=b", "password=" },
         { "Host=db;Password='S3cret", "end with its quote" },
         { "Host=db;Password='a'S3cret", "end with its quote" },
         { "Host=db;recovery_periode=0", "\"recovery_periode\"" },

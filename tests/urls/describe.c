@@ -29,9 +29,13 @@ static int describe_redis(struct pawli_url *url, const struct pawl_client_option
 
 static int describe_postgresql(struct pawli_url *url, const struct pawl_client_options *opts)
 {
+    /* The client gets these keywords from libpq, which this program may be built without. */
+    static const char *const keywords[] = { "application_name", "options", "passfile", NULL };
     struct pawli_pg_address address;
     int rc = pawli_pg_address_init(&address, url, opts);
 
+    for (size_t i = 0; rc == 0 && keywords[i] != NULL; i++)
+        rc = pawli_pg_address_pass_on(&address, url, keywords[i]);
     if (rc == 0)
         rc = pawli_url_check_unused(url);
     if (rc == 0) {

@@ -30,6 +30,8 @@
 #define MYSQL_PORT 3306
 /* The default of libpq as Linux distributions build it. */
 #define DEFAULT_SOCKET_FOLDER "/var/run/postgresql"
+/* What people type in place of the ':' before a password, or of the separator between options. */
+#define WRONG_SEPARATORS ":;,&?|/\\" PAWLI_SPACES
 #define ITEM_SIZE 300 /* buffer size for one item of a list, such as host:port */
 
 /* Maps the parameter names of Npgsql, the .NET driver, to those of libpq and pawl. The names are
@@ -73,17 +75,10 @@ static const char ignored[] =
     /* The parameters of the drivers Prisma and pgx. */
     "connection_limit pgbouncer pool_max_conns pool_min_conns pool_timeout schema search_path";
 
-/* Parameters that pawl passes on to libpq unchanged. */
+/* Parameters of libpq that pawl reads or checks before it passes them on. For the others, see
+ * pawli_pg_address_pass_on(). */
 static const char *const passed_to_libpq[] = {
-    "application_name",
-    "options",
-    "passfile",
-    "requirepeer",
-    "sslcertmode",
-    "sslcrl",
-    "sslcrldir",
-    "ssl_max_protocol_version",
-    "ssl_min_protocol_version",
+    "sslcertmode", "sslcrl", "sslcrldir", "ssl_max_protocol_version", "ssl_min_protocol_version",
 };
 static const char *const numbers_for_libpq[] = {
     "keepalives",          "keepalives_count", "keepalives_idle",
@@ -298,8 +293,27 @@ static int complete_hosts(struct pawli_url *url)
 
 static bool is_password(const char *name)
 {
-    return pawli_url_may_hold_password(name) &&
-           !pawli_text_is_one_of(name, "passfile require_auth requireAuth");
+    return pawli_text_is_one_of(name, "psw scram_client_key scram_server_key") ||
+           (pawli_url_may_hold_password(name) &&
+            !pawli_text_is_one_of(name, "passfile require_auth requireAuth oauth_issuer "
+                                        "oauth_client_id oauth_scope"));
+}
+
+/* Adds a parameter. In "Password secret=1", a missing '=' has joined the start of the password to
+ * the name, so that name must not reach the error about unknown parameters, which quotes it. */
+static int add_param(struct pawli_url *url, const char *name, const char *value)
+{
+    static const char *const keys[] = { "password", "pwd", "psw" };
+
+    for (size_t i = 0; i < COUNT(keys); i++) {
+        const char *key = strcasestr(name, keys[i]);
+
+        if (key != NULL && key[strlen(keys[i])] != '\0' &&
+            !pawli_text_is_one_of(name, "password_file password_env"))
+            return pawli_url_error("unknown parameter that may hold a password; the known ones are "
+                                   "password=, sslpassword=, password_file= and password_env=");
+    }
+    return pawli_url_add_param(url, name, value);
 }
 
 static int parse_query(struct pawli_url *url, char *query)
@@ -319,7 +333,7 @@ static int parse_query(struct pawli_url *url, char *query)
                 "write '@' in a parameter as %%40, and '/' in a password as %%2F");
         if (is_password(name))
             pawli_url_mark_secret(url, name, item_len + 1);
-        rc = pawli_url_add_param(url, name, pawli_text_percent_decode(value));
+        rc = add_param(url, name, pawli_text_percent_decode(value));
     }
     return rc;
 }
@@ -444,9 +458,9 @@ static int parse_item(struct pawli_url *url, char **rest)
     *end = '\0';
     *rest = end + !is_last;
     pawli_text_replace(name, PAWLI_SPACES, '\0');
-    if (is_password(name) || pawli_text_is_word(name, "psw"))
+    if (is_password(name))
         pawli_url_mark_secret(url, name, (size_t)(*rest - name));
-    return pawli_url_add_param(url, name, is_quoted ? value : pawli_text_trim(value));
+    return add_param(url, name, is_quoted ? value : pawli_text_trim(value));
 }
 
 /* Parses an Npgsql connection string, which has the syntax of ADO.NET's
@@ -541,11 +555,34 @@ static int complete(struct pawli_url *url)
     return rc < 0 ? rc : complete_sslmode(url);
 }
 
+/* Returns whether a typing error may have put the password into the user name, as in "app;secret@"
+ * or "appsecret@". Such a name cannot be refused, because PostgreSQL allows any character in a
+ * name, and logins without a password. So it is used, but never shown. */
+static bool hides_user(const struct pawli_url *url)
+{
+    return url->username != NULL &&
+           (url->password == NULL || strpbrk(url->username, WRONG_SEPARATORS) != NULL);
+}
+
+/* The same for the database, as in "Database=shop,Password:secret". */
+static bool hides_database(const struct pawli_url *url)
+{
+    return strpbrk(url->path, WRONG_SEPARATORS) != NULL;
+}
+
 static void format(struct pawli_url *url, char *buf, size_t size)
 {
+    struct pawli_url shown = *url;
+
+    if (hides_user(url))
+        shown.username = NULL;
+    if (hides_database(url))
+        shown.path = "";
     pawli_text_append(buf, size, "%s://", url->scheme->name);
-    pawli_url_format_login(url, buf, size);
-    pawli_url_format_location(url, buf, size);
+    pawli_url_format_login(&shown, buf, size);
+    pawli_url_format_location(&shown, buf, size);
+    if (hides_database(url))
+        pawli_text_append(buf, size, "/***");
     pawli_url_format_param(url, "sslmode", buf, size);
     pawli_url_format_param(url, "tls", buf, size);
 }
@@ -575,15 +612,23 @@ const struct pawli_scheme pawli_postgresql_schemes[] = {
 
 /* ---- libpq's keywords ---- */
 
-/* Adds a setting for libpq, unless @value is NULL. If out of memory, it stores NULL as the value,
- * which pawli_pg_address_init() detects at its end. */
+/* Adds a setting for libpq, unless @value is NULL. If out of memory, it stores NULL, which
+ * check_allocations() detects. */
 static void add_keyword(struct pawli_pg_address *address, const char *keyword, const char *value)
 {
     if (value == NULL)
         return;
     PAWL_ASSERT(address->n_keywords < PAWLI_PG_KEYWORDS_MAX);
-    address->keywords[address->n_keywords] = keyword;
+    address->keywords[address->n_keywords] = strdup(keyword);
     address->values[address->n_keywords++] = strdup(value);
+}
+
+static int check_allocations(const struct pawli_pg_address *address)
+{
+    for (size_t i = 0; i < address->n_keywords; i++)
+        if (address->keywords[i] == NULL || address->values[i] == NULL)
+            return PAWL_ENOMEM;
+    return 0;
 }
 
 /* Returns the client option @option if it is set, and otherwise the URL's parameter @name. The
@@ -696,8 +741,8 @@ static int add_tls(struct pawli_pg_address *address, struct pawli_url *url,
  * methods, such as Npgsql's "!Password, !MD5". */
 static int add_required_methods(struct pawli_pg_address *address, struct pawli_url *url)
 {
-    static const char *const methods[] = { "password",      "md5",  "gss", "sspi",
-                                           "scram-sha-256", "none", NULL };
+    static const char *const methods[] = { "password",      "md5",   "gss",  "sspi",
+                                           "scram-sha-256", "oauth", "none", NULL };
     char item[ITEM_SIZE], list[ITEM_SIZE] = "";
 
     for (const char *rest = take_param(url, "require_auth"); rest != NULL;) {
@@ -777,6 +822,15 @@ static int refuse_redirected_socket(const struct pawli_pg_address *address)
     return rc;
 }
 
+static int add_hidden_names(struct pawli_pg_address *address, const struct pawli_url *url)
+{
+    const char **next = address->hidden_names;
+
+    if (hides_user(url) && (*next++ = strdup(url->username)) == NULL)
+        return PAWL_ENOMEM;
+    return hides_database(url) && (*next = strdup(url->path)) == NULL ? PAWL_ENOMEM : 0;
+}
+
 int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *url,
                           const struct pawl_client_options *opts)
 {
@@ -799,10 +853,27 @@ int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *ur
         rc = add_tls(address, url, opts);
     if (rc == 0)
         rc = add_required_methods(address, url);
-    for (size_t i = 0; rc == 0 && i < address->n_keywords; i++)
-        if (address->values[i] == NULL)
-            rc = PAWL_ENOMEM;
-    return rc;
+    if (rc == 0)
+        rc = add_hidden_names(address, url);
+    return rc < 0 ? rc : check_allocations(address);
+}
+
+int pawli_pg_address_pass_on(struct pawli_pg_address *address, struct pawli_url *url,
+                             const char *keyword)
+{
+    const struct pawli_url_param *param = pawli_url_find_param(url, keyword);
+
+    /* A replication connection cannot run pawl's statements, so that parameter stays unknown. */
+    if (param != NULL && !param->taken && strcmp(keyword, "replication") != 0)
+        add_keyword(address, keyword, take_param(url, keyword));
+    return check_allocations(address);
+}
+
+static void wipe_and_free(const char *text)
+{
+    if (text != NULL)
+        explicit_bzero((char *)text, strlen(text));
+    free((char *)text);
 }
 
 void pawli_pg_address_destroy(struct pawli_pg_address *address)
@@ -810,11 +881,10 @@ void pawli_pg_address_destroy(struct pawli_pg_address *address)
     for (size_t i = 0; i < address->n_endpoints; i++)
         free((char *)address->names[i]);
     for (size_t i = 0; i < address->n_keywords; i++) {
-        char *value = (char *)address->values[i];
-
-        if (value != NULL)
-            explicit_bzero(value, strlen(value));
-        free(value);
+        free((char *)address->keywords[i]);
+        wipe_and_free(address->values[i]);
     }
+    for (size_t i = 0; i < COUNT(address->hidden_names); i++)
+        wipe_and_free(address->hidden_names[i]);
     *address = (struct pawli_pg_address){ 0 };
 }

@@ -9,7 +9,8 @@
 #include "backend/url.h"
 #include "net/endpoint.h"
 
-#define PAWLI_PG_KEYWORDS_MAX 32
+/* Each parameter of the address, and the few settings that pawl always adds. */
+#define PAWLI_PG_KEYWORDS_MAX (PAWLI_URL_PARAMS_MAX + 8)
 /* A path that cannot exist. It keeps libpq from using a default file. */
 #define PAWLI_PG_NO_FILE "/dev/null/none"
 
@@ -27,6 +28,9 @@ struct pawli_pg_address {
     const char *keywords[PAWLI_PG_KEYWORDS_MAX];
     const char *values[PAWLI_PG_KEYWORDS_MAX];
     size_t n_keywords;
+    /* The user name and the database, if a typing error may have put the password into them.
+     * Messages must not show these. Ends with NULL. */
+    const char *hidden_names[3];
 };
 
 /* Fills @address from the libpq and Npgsql parameters in @url, and marks them as used. @opts is the
@@ -34,6 +38,10 @@ struct pawli_pg_address {
  * @address even after an error. */
 int pawli_pg_address_init(struct pawli_pg_address *address, struct pawli_url *url,
                           const struct pawl_client_options *opts);
+/* Passes the parameter @keyword on to libpq and marks it as used, unless pawl has already handled
+ * it. Call it for each keyword that libpq knows. Returns 0 or PAWL_ENOMEM. */
+int pawli_pg_address_pass_on(struct pawli_pg_address *address, struct pawli_url *url,
+                             const char *keyword);
 /* Frees the strings, and first wipes the values, which may be secret. Accepts a zeroed struct. */
 void pawli_pg_address_destroy(struct pawli_pg_address *address);
 

@@ -46,6 +46,9 @@
 #define PROCESSES_HANG                                                                             \
     "no reply from the server processes of this client's earlier connections" POOLER_ADVICE
 #define LIBPQ_WITH_SYSTEM_ROOTS 160000
+/* A login may take the connect timeout plus this many command timeouts. That is more than its round
+ * trips need, and less than the engine lets an acquire wait, which can then use the next host. */
+#define LOGIN_TIMEOUTS_MAX 8
 
 static struct pawli_dialer *current_dialer(struct pawli_pg_connection *c)
 {
@@ -117,7 +120,7 @@ static void disconnect(struct pawli_pg_connection *c, int error, const char *rea
 static void connection_failed(struct pawli_pg_connection *c)
 {
     char reason[PAWLI_PG_REASON_SIZE];
-    int error = pawli_pg_connection_error(c->conn, reason);
+    int error = pawli_pg_connection_error(c->conn, c->address.hidden_names, reason);
 
     /* Only an error message from the server shows that it was reached. A proxy whose server is down
      * just closes the connection. */
@@ -447,6 +450,13 @@ static bool receive(struct pawli_pg_connection *c)
 
 /* ---- Logging in ---- */
 
+static int64_t login_reply_deadline_ns(struct pawli_pg_connection *c)
+{
+    int64_t reply_ns = pawli_after_ns(pawli_dialer_reply_timeout_ms(current_dialer(c)));
+
+    return MIN(reply_ns, c->login_deadline_ns);
+}
+
 static void continue_login(struct pawli_pg_connection *c)
 {
     PostgresPollingStatusType status;
@@ -460,6 +470,9 @@ static void continue_login(struct pawli_pg_connection *c)
     status = PQconnectPoll(c->conn);
     pawli_openssl_leave();
 
+    /* After the authentication, only one reply remains, although it has several messages. */
+    if (PQstatus(c->conn) == CONNECTION_AUTH_OK)
+        c->login_deadline_ns = login_reply_deadline_ns(c);
     if (status == PGRES_POLLING_READING || status == PGRES_POLLING_WRITING)
         watch_socket(c, status == PGRES_POLLING_READING ? PAWLI_IN : PAWLI_OUT);
     else if (status == PGRES_POLLING_OK && PQsetnonblocking(c->conn, 1) == 0)
@@ -516,6 +529,8 @@ static PGconn *start_libpq(struct pawli_pg_connection *c)
 
 static void start_login(struct pawli_pg_connection *c)
 {
+    const struct pawl_client_options *opts = c->env->options;
+
     pawli_credentials_refresh(c->env->credentials);
     if (pawli_credentials_missing(c->env->credentials)) {
         disconnect(c, PAWL_ENOTREADY, PAWLI_NO_CREDENTIALS_YET);
@@ -527,6 +542,8 @@ static void start_login(struct pawli_pg_connection *c)
         return;
     }
     c->state = PAWLI_PG_LOGGING_IN;
+    c->login_deadline_ns =
+        pawli_after_ns(opts->connect_timeout_ms + LOGIN_TIMEOUTS_MAX * opts->command_timeout_ms);
     (void)PQsetErrorVerbosity(c->conn, PQERRORS_VERBOSE);
     /* libpq's default receiver would print the server's notices to stderr. */
     (void)PQsetNoticeReceiver(c->conn, on_notice, c);
@@ -613,11 +630,10 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
     (void)what;
     /* A silent host gets only its share of the connect timeout. A host that has replied may only be
      * slow, and a login takes up to six round trips, so each round trip then gets its own
-     * timeout. */
+     * timeout. The login's deadline ends a login in which the server never stops sending. */
     c->has_replied |= watch->what == PAWLI_IN;
     if (c->state == PAWLI_PG_LOGGING_IN && (c->has_replied || current_dialer(c)->is_slow)) {
-        pawli_loop_timer_set(c->env->loop, &c->timer,
-                             pawli_after_ns(pawli_dialer_reply_timeout_ms(current_dialer(c))));
+        pawli_loop_timer_set(c->env->loop, &c->timer, login_reply_deadline_ns(c));
     }
     if (c->state < PAWLI_PG_IDLE && c->has_replied && !c->was_resumed)
         c->env->login_progress(c->env->arg, c->hosts.round_began_ns);
@@ -629,6 +645,9 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
 
 static const char *timeout_reason(const struct pawli_pg_connection *c)
 {
+    if (c->state == PAWLI_PG_LOGGING_IN && c->has_replied &&
+        pawli_boot_ns() >= c->login_deadline_ns)
+        return "the server replies, but does not complete the login";
     if (c->has_pooler && c->state != PAWLI_PG_LOGGING_IN)
         return PAWLI_PG_POOLER_TIMEOUT;
     /* The first queries after a login may hang in a pooler that has no free server connection. The
@@ -666,7 +685,7 @@ int pawli_pg_connection_open(struct pawli_pg_connection *c, struct pawli_url *ur
     pawli_list_init(&c->stalled);
     rc = pawli_pg_address_init(&c->address, url, opts);
     if (rc == 0)
-        rc = pawli_pg_keywords_check(&c->address);
+        rc = pawli_pg_keywords_complete(&c->address, url);
     if (rc < 0)
         return rc;
     c->prefers_tls = url->tls && !pawli_url_is_local(url);

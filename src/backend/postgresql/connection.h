@@ -89,6 +89,7 @@ struct pawli_pg_connection {
     } primary;
     int64_t fallback_ms;
 
+    int64_t login_deadline_ns;
     bool has_replied; /* the server has replied on `conn`, so it has a process for it */
     bool was_resumed; /* `conn` had timed out, and was put back into use when it replied */
     char process[PAWLI_PG_PROCESS_SIZE]; /* the id of the server process, or "" if unknown */

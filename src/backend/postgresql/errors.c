@@ -2,6 +2,7 @@
  * appendix "PostgreSQL Error Codes". */
 #include "backend/postgresql/errors.h"
 
+#include <ctype.h>
 #include <stdbool.h>
 #include <stdio.h>
 #include <string.h>
@@ -15,6 +16,8 @@
 
 #define SQLSTATE_LEN 5
 #define UNKNOWN_DATABASE "3D000"
+/* The server truncates a name to 63 bytes, or to the last whole character in them. */
+#define TRUNCATED_NAME_MIN 60
 
 static void copy_first_line(const char *message, char ret_reason[PAWLI_PG_REASON_SIZE])
 {
@@ -22,6 +25,39 @@ static void copy_first_line(const char *message, char ret_reason[PAWLI_PG_REASON
 
     (void)pawli_escape(escaped, message, MIN(strcspn(message, "\n"), PAWLI_PG_REASON_SIZE));
     (void)snprintf(ret_reason, PAWLI_PG_REASON_SIZE, "%.*s", PAWLI_PG_REASON_SIZE - 1, escaped);
+}
+
+/* Returns the length of the name at the start of `text`, or 0 if none of `names` is there. */
+static size_t match_name(const char *text, const char *const *names)
+{
+    size_t longest = 0;
+
+    for (; *names != NULL; names++) {
+        size_t len = 0;
+
+        while ((*names)[len] != '\0' && (*names)[len] == text[len])
+            len++;
+        if (len >= TRUNCATED_NAME_MIN ||
+            ((*names)[len] == '\0' && !isalnum((unsigned char)text[len])))
+            longest = MAX(longest, len);
+    }
+    return longest;
+}
+
+/* Like copy_first_line(), but replaces each of `names` by "***" where it is a whole word. */
+static void copy_without_names(const char *message, const char *const *names,
+                               char ret_reason[PAWLI_PG_REASON_SIZE])
+{
+    char text[PAWLI_PG_REASON_SIZE + sizeof "***"], *to = text;
+
+    for (const char *at = message; *at != '\0' && to < text + PAWLI_PG_REASON_SIZE;) {
+        size_t len = at == message || !isalnum((unsigned char)at[-1]) ? match_name(at, names) : 0;
+
+        to = len > 0 ? stpcpy(to, "***") : mempcpy(to, at, 1);
+        at += MAX(len, 1);
+    }
+    *to = '\0';
+    copy_first_line(text, ret_reason);
 }
 
 /* Returns the position of the SQLSTATE in a libpq message, or NULL. An error from the server has
@@ -57,8 +93,10 @@ static bool is_wrong_address(const char *sqlstate, const char *reason)
     return sqlstate != NULL && strncmp(sqlstate, UNKNOWN_DATABASE, SQLSTATE_LEN) == 0;
 }
 
-int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASON_SIZE])
+int pawli_pg_connection_error(const PGconn *conn, const char *const *hidden_names,
+                              char ret_reason[PAWLI_PG_REASON_SIZE])
 {
+    char reason[PAWLI_PG_REASON_SIZE];
     const char *message = PQerrorMessage(conn);
     const char *sqlstate = find_sqlstate(message);
     /* libpq's message has the form "connection to server at ADDRESS failed: CAUSE". */
@@ -73,18 +111,19 @@ int pawli_pg_connection_error(const PGconn *conn, char ret_reason[PAWLI_PG_REASO
         message = sqlstate + SQLSTATE_LEN + strlen(": ");
     else if (cause != NULL)
         message = cause + strlen("failed: ");
-    copy_first_line(message, ret_reason);
+    copy_first_line(message, reason);
+    copy_without_names(message, hidden_names, ret_reason);
 
     /* Match the text as well as SQLSTATE class 28, because PgBouncer reports a wrong password with
      * the code of a protocol violation. */
-    if (PQconnectionNeedsPassword(conn) || strstr(ret_reason, "authentication failed") != NULL ||
+    if (PQconnectionNeedsPassword(conn) || strstr(reason, "authentication failed") != NULL ||
         (sqlstate != NULL && strncmp(sqlstate, "28", 2) == 0))
         return PAWL_EAUTH;
-    if (is_wrong_address(sqlstate, ret_reason))
+    if (is_wrong_address(sqlstate, reason))
         return PAWL_EADDRESS;
     if (sqlstate != NULL)
         return strncmp(sqlstate, "42501", SQLSTATE_LEN) == 0 ? PAWL_ENOPERM : PAWL_ECONNECT;
-    if (strstr(ret_reason, "SSL") != NULL || strstr(ret_reason, "certificate") != NULL)
+    if (strstr(reason, "SSL") != NULL || strstr(reason, "certificate") != NULL)
         return PAWL_ETLS;
     return PAWL_ECONNECT;
 }

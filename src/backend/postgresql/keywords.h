@@ -3,9 +3,11 @@
 #define PAWLI_BACKEND_POSTGRESQL_KEYWORDS_H
 
 #include "backend/postgresql/address.h"
+#include "backend/url.h"
 
-/* Fails if the installed libpq is too old for one of the address's settings. Without this check,
- * the client would open successfully and then fail at every login. */
-int pawli_pg_keywords_check(const struct pawli_pg_address *address);
+/* Adds to @address the remaining parameters of @url that libpq knows. Fails if libpq is too old for
+ * a setting or rejects its value: the client would otherwise open, and then fail at every login.
+ * Returns 0, PAWL_EURL or PAWL_ENOMEM. */
+int pawli_pg_keywords_complete(struct pawli_pg_address *address, struct pawli_url *url);
 
 #endif
