@@ -625,7 +625,7 @@ def test_exceeded_quota_is_named_and_harms_no_held_lock(actor):
         client = actor(zk.url + "&command_timeout=10s")
         client.hold("a")
         assert "quota is exceeded" in try_lock(zk.url, "other", code=REFUSED).err
-        assert actor(zk.url).acquire("second", wait=0) == "PAWL_ENOSPACE"
+        assert client.acquire("b", key="other", wait=0) == "PAWL_ENOSPACE"
         assert client.release("a") == "PAWL_OK"
         await_true(lambda: try_lock(zk.url, "other").code == 0, "a lock within the quota")
 
