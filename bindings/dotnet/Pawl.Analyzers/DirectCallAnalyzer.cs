@@ -1,4 +1,5 @@
 using System.Collections.Immutable;
+using System.Text.RegularExpressions;
 using Microsoft.CodeAnalysis;
 using Microsoft.CodeAnalysis.Diagnostics;
 using Microsoft.CodeAnalysis.Operations;
@@ -13,10 +14,16 @@ namespace Pawl.Analyzers;
 internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
 {
     private static readonly DiagnosticDescriptor Rule = new("PAWL005", "A direct call bypasses [Lock]",
-        "This call does not acquire the [Lock] of '{0}', which covers only its own HTTP requests. Acquire the lock inside that method.",
-        "Usage", DiagnosticSeverity.Warning, isEnabledByDefault: true);
+        "This call does not acquire the [Lock] of '{0}', which covers only its own HTTP requests. Acquire the lock inside that "
+        + "method, with IScopedLocks.RunAndHoldAsync.",
+        "Usage", DiagnosticSeverity.Error, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule);
+    private static readonly DiagnosticDescriptor InterfaceRule = new(Rule.Id, Rule.Title,
+        "If this call reaches the implementation of '{0}' that has [Lock], it does not acquire that lock, which covers only "
+        + "HTTP requests. In that case, acquire the lock inside that method, with IScopedLocks.RunAndHoldAsync.",
+        Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
+
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule, InterfaceRule);
 
     public override void Initialize(AnalysisContext context)
     {
@@ -28,50 +35,68 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
         {
             if (start.Compilation.GetTypeByMetadataName("Pawl.AspNetCore.LockAttribute") is not { } lockAttribute)
                 return;
-            var locked = new Lazy<ImmutableHashSet<ISymbol>>(() => FindLockedMethods(start.Compilation, lockAttribute));
-            start.RegisterOperationAction(call => Analyze(call, locked.Value), OperationKind.Invocation, OperationKind.MethodReference);
+            var (locked, tests) = (new LockedMethods(start.Compilation, lockAttribute), new TestCode(start.Compilation));
+            start.RegisterOperationAction(call => Analyze(call, locked, tests), OperationKind.Invocation, OperationKind.MethodReference);
         });
     }
 
-    private static void Analyze(OperationAnalysisContext context, ImmutableHashSet<ISymbol> locked)
+    private static void Analyze(OperationAnalysisContext context, LockedMethods locked, TestCode tests)
     {
-        var target = context.Operation is IInvocationOperation call
-            ? call.TargetMethod
-            : ((IMethodReferenceOperation)context.Operation).Method;
-        var isLocked = locked.Contains(target) || locked.Contains(target.OriginalDefinition);
-        // Do not report an override that calls its base method. The override inherits [Lock], so that call is already
-        // under the lock.
-        if (isLocked && !(context.ContainingSymbol as IMethodSymbol).SelfAndOverridden().Any(target.Is))
-            context.ReportDiagnostic(Diagnostic.Create(Rule, context.Operation.Syntax.GetLocation(), target.Name));
-    }
-
-    /// <summary>
-    /// Returns all methods that have or inherit [Lock], and the interface methods that they implement, because
-    /// application services are usually called through an interface.
-    /// </summary>
-    private static ImmutableHashSet<ISymbol> FindLockedMethods(Compilation compilation, INamedTypeSymbol lockAttribute)
-    {
-        var assemblies = compilation.SourceModule.ReferencedAssemblySymbols.Append(compilation.Assembly)
-            .Where(assembly => assembly.Modules.Any(module => module.ReferencedAssemblySymbols.Any(lockAttribute.ContainingAssembly.Is)));
-        var locked = new List<ISymbol>();
-        foreach (var type in assemblies.SelectMany(assembly => TypesIn(assembly.GlobalNamespace)))
+        var call = context.Operation;
+        var target = call is IInvocationOperation invocation ? invocation.TargetMethod : ((IMethodReferenceOperation)call).Method;
+        if (locked.FindAction(target) is not { } action || tests.Contains(context.ContainingSymbol) || IsOnlyNamed(call))
+            return;
+        // An override that calls its base method inherits [Lock], so that call is already under the lock.
+        var caller = context.ContainingSymbol as IMethodSymbol;
+        if (caller.SelfAndOverridden().Skip(1).Any(target.Is)
+            || locked.LocksOf(action).All(needed => IsAcquiredBefore(needed, call)
+                || (locked.LocksOf(caller).Any(held => IsSameLock(held, needed)) && PassesOnArguments(call, action, needed))))
         {
-            var methods = type.SelfAndBaseTypes().SelectMany(each => each.GetMembers()).Where(IsLocked).ToList();
-            if (methods.Count == 0)
-                continue;
-            locked.AddRange(methods);
-            locked.AddRange(type.AllInterfaces.SelectMany(each => each.GetMembers())
-                .Where(member => methods.Any(method => Implements((IMethodSymbol)method, type, member))));
+            return;
         }
-        return locked.ToImmutableHashSet<ISymbol>(SymbolEqualityComparer.Default);
-
-        bool IsLocked(ISymbol member) => (member as IMethodSymbol).SelfAndOverridden()
-            .Any(method => method.GetAttributes().Any(attribute => attribute.AttributeClass.IsOrInherits(lockAttribute)));
+        var rule = locked.HasOtherImplementation(target, action) ? InterfaceRule : Rule;
+        context.ReportDiagnostic(Diagnostic.Create(rule, call.Syntax.GetLocation(), target.Name));
     }
 
-    private static bool Implements(IMethodSymbol method, INamedTypeSymbol type, ISymbol interfaceMember) =>
-        method.SelfAndOverridden().Any(each => each.Is(type.FindImplementationForInterfaceMember(interfaceMember)));
+    /// <summary>An expression tree only names the action, as for a link. Hangfire is the exception: it makes the call.</summary>
+    private static bool IsOnlyNamed(IOperation call) => call.Ancestors().Any(step => step.Type.IsIn("System.Linq.Expressions")
+        && !(step.Parent is IArgumentOperation { Parameter.ContainingType: var receiver } && receiver.IsIn("Hangfire")));
 
-    private static IEnumerable<INamedTypeSymbol> TypesIn(INamespaceSymbol scope) =>
-        scope.GetTypeMembers().Concat(scope.GetNamespaceMembers().SelectMany(TypesIn));
+    private static IEnumerable<string> TemplatesOf(AttributeData attribute) => attribute.ConstructorArguments
+        .SelectMany(argument => argument is { Kind: TypedConstantKind.Array, IsNull: false } ? argument.Values : ImmutableArray.Create(argument))
+        .Select(argument => argument.IsNull ? "" : $"{argument.Value}");
+
+    private static bool IsSameLock(AttributeData held, AttributeData needed)
+    {
+        return held.AttributeClass.Is(needed.AttributeClass) && !TemplatesOf(needed).Except(TemplatesOf(held)).Any()
+            && Kind(held).SetEquals(Kind(needed));
+
+        static HashSet<(string, object?)> Kind(AttributeData attribute) =>
+            [.. attribute.NamedArguments.Where(option => option.Key is "Shared" or "Limit" or "Provider").Select(option => (option.Key, option.Value.Value))];
+    }
+
+    /// <summary>Returns whether each parameter in the lock's name gets the caller's parameter of the same name.</summary>
+    private static bool PassesOnArguments(IOperation call, IMethodSymbol action, AttributeData attribute) =>
+        call is IInvocationOperation invocation && invocation.Arguments.All(argument =>
+        {
+            var name = action.Parameters[argument.Parameter!.Ordinal].Name;
+            return (argument.Value is IParameterReferenceOperation own && own.Parameter.Name == name)
+                || (attribute.AttributeClass!.Name == "LockAttribute"
+                    && !TemplatesOf(attribute).Any(template => Regex.IsMatch(template, $@"\{{{name}\b", RegexOptions.IgnoreCase)));
+        });
+
+    /// <summary>Returns whether the call is inside an acquire or its <c>using</c>, with names that begin as the templates do.</summary>
+    private static bool IsAcquiredBefore(AttributeData attribute, IOperation call)
+    {
+        var requests = call.Ancestors().SelectMany(step => step switch
+            {
+                IInvocationOperation run when run.TargetMethod.ContainingType.IsIn("Pawl") => run.Arguments,
+                IUsingOperation statement => [statement.Resources],
+                IBlockOperation block => block.Operations.Where(each => each is IUsingDeclarationOperation && each.Syntax.SpanStart < call.Syntax.SpanStart),
+                _ => Enumerable.Empty<IOperation>(),
+            })
+            .SelectMany(step => step.Descendants()).Where(step => step.Type?.Name == "LockRequest").Select(request => request.Syntax.ToString()).ToList();
+        return TemplatesOf(attribute).Select(template => Regex.Escape(template.Split('{')[0])).DefaultIfEmpty("")
+            .All(start => start != "" && requests.Any(request => Regex.IsMatch(request, $"\"{start}[\"{{]")));
+    }
 }

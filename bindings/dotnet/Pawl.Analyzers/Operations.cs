@@ -27,6 +27,13 @@ internal static class Operations
         _ => member as IMethodSymbol,
     };
 
+    /// <summary>Returns the values that a lambda, a local function or the body of a member returns.</summary>
+    public static IEnumerable<IOperation> Results(this IOperation? function) => function.Descendants().OfType<IReturnOperation>()
+        .Where(result => (result.EnclosingFunction() ?? function) == function).Select(result => result.ReturnedValue).OfType<IOperation>();
+
+    public static IOperation WithoutConversions(this IOperation value) =>
+        value is IConversionOperation conversion ? conversion.Operand.WithoutConversions() : value;
+
     public static IEnumerable<IOperation> UsesOf(this IOperation origin, ILocalSymbol local) =>
         origin.WholeMember().OfType<ILocalReferenceOperation>().Where(use => use.Local.Is(local));
 

@@ -8,6 +8,28 @@ internal static class Symbols
     public static bool Is(this ISymbol? symbol, ISymbol? other) =>
         symbol is not null && SymbolEqualityComparer.Default.Equals(symbol, other);
 
+    /// <summary>Returns whether the type is declared directly in the namespace with this full name.</summary>
+    public static bool IsIn(this ITypeSymbol? type, string name) => type?.ContainingNamespace?.ToDisplayString() == name;
+
+    public static ITypeSymbol WithoutNullable(this ITypeSymbol type) =>
+        type is INamedTypeSymbol { OriginalDefinition.SpecialType: SpecialType.System_Nullable_T } nullable ? nullable.TypeArguments[0] : type;
+
+    /// <summary>Returns the type of the elements of an array, a span or a collection, and null for any other type.</summary>
+    public static ITypeSymbol? ElementType(this ITypeSymbol? type) => type switch
+    {
+        IArrayTypeSymbol array => array.ElementType,
+        INamedTypeSymbol { Arity: 1, Name: "IEnumerable" or "Span" or "ReadOnlySpan" } list => list.TypeArguments[0],
+        INamedTypeSymbol { IsGenericType: true } => type.AllInterfaces.FirstOrDefault(each => each is { Arity: 1, Name: "IEnumerable" })?.TypeArguments[0],
+        _ => null,
+    };
+
+    public static IMethodSymbol? OwnToString(this ITypeSymbol type) =>
+        type.WithoutNullable().GetMembers("ToString").OfType<IMethodSymbol>().FirstOrDefault(method => method.IsOverride);
+
+    public static IEnumerable<INamedTypeSymbol> AllTypes(this INamespaceOrTypeSymbol scope) =>
+        scope.GetTypeMembers().Concat(scope.GetTypeMembers().SelectMany(AllTypes))
+            .Concat((scope as INamespaceSymbol)?.GetNamespaceMembers().SelectMany(AllTypes) ?? []);
+
     public static bool IsPendingLock(this ITypeSymbol? type) => type is { Name: "PendingLock", ContainingNamespace.Name: "Pawl" };
 
     public static bool IsTask(this ITypeSymbol type) => type.Name is "Task" or "ValueTask";
@@ -41,6 +63,12 @@ internal static class Symbols
         for (; method is not null; method = method.OverriddenMethod)
             yield return method;
     }
+
+    /// <summary>Returns the method, and the virtual methods and interface methods through which code can call it.</summary>
+    public static IEnumerable<IMethodSymbol> SelfAndImplemented(this IMethodSymbol method) =>
+        method.SelfAndOverridden().Concat(method.ExplicitInterfaceImplementations).Concat(
+            method.ContainingType.AllInterfaces.SelectMany(each => each.GetMembers(method.Name)).OfType<IMethodSymbol>()
+                .Where(member => method.Is(method.ContainingType.FindImplementationForInterfaceMember(member))));
 
     public static bool IsOrInherits(this INamedTypeSymbol? type, INamedTypeSymbol? ancestor) =>
         type is not null && type.SelfAndBaseTypes().Concat(type.AllInterfaces).Any(candidate => candidate.Is(ancestor));

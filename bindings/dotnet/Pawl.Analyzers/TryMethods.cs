@@ -20,7 +20,9 @@ internal static class TryMethods
     public static bool IsTry(this IInvocationOperation call)
     {
         var method = call.TargetMethod;
+        // A method with an out parameter can report a busy lock there.
         if (!method.ReturnType.AwaitedType().IsDisposable() || method.ContainingType.IsPendingLock()
+            || method.Parameters.Any(parameter => parameter.RefKind == RefKind.Out)
             || OptionalLockName.IsMatch(method.Name) || call.Arguments.Any(argument => IsInfinite(argument.Value)))
         {
             return false;
@@ -81,7 +83,7 @@ internal static class TryMethods
             return true;
         var later = method.SourceNodes<SyntaxNode>()
             .Where(node => node.SpanStart >= attempt.Span.End && !node.Ancestors().OfType<CatchClauseSyntax>().Any()).ToList();
-        if (later.Any(node => IsThrow(node) || IsWaitingAcquire(node)))
+        if (later.Any(node => IsThrow(node) || IsWaitingAcquire(node) || IsFallback(node)))
             return false;
         var isRepeated = method.SourceNodes<StatementSyntax>()
             .Any(loop => loop is WhileStatementSyntax or DoStatementSyntax or ForStatementSyntax && loop.Contains(attempt));
@@ -90,6 +92,12 @@ internal static class TryMethods
 
     private static bool IsWaitingAcquire(SyntaxNode node) =>
         node is InvocationExpressionSyntax call && NameOf(call).StartsWith("Acquire", StringComparison.Ordinal);
+
+    /// <summary>Returns whether the node is the call in <c>handle ?? Fail()</c>, which can throw or wait.</summary>
+    private static bool IsFallback(SyntaxNode node) =>
+        node.Parent is BinaryExpressionSyntax { RawKind: (int)SyntaxKind.CoalesceExpression } coalesce && coalesce.Right == node
+        && node.DescendantNodesAndSelf().OfType<InvocationExpressionSyntax>().Select(NameOf).ToList() is { Count: > 0 } calls
+        && !calls.Any(IsTryName);
 
     private static bool ReturnsNullable(IMethodSymbol method) =>
         method.ReturnType.AwaitedType().NullableAnnotation == NullableAnnotation.Annotated;
@@ -113,6 +121,7 @@ internal static class TryMethods
     {
         IConversionOperation conversion => IsInfinite(conversion.Operand),
         IMemberReferenceOperation reference => IsInfinite(reference.Member),
+        IInvocationOperation { TargetMethod.Name: "FromMilliseconds" } call => call.Arguments[0].Value.ConstantValue.Value is -1d or -1L,
         _ => value is ILocalReferenceOperation reference && IsInfinite(reference.Local),
     };
 

@@ -9,14 +9,14 @@ namespace Pawl.Analyzers;
 /// Reports a try-acquire whose handle is only disposed, although work follows. The handle is null when the lock is
 /// busy, and <c>using</c> accepts null, so that work would run without the lock.
 /// </summary>
-/// <remarks>Any other use of the handle may be a check, and silences the warning.</remarks>
+/// <remarks>Any other use of the handle may be a check, and silences the error.</remarks>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
 {
     private static readonly DiagnosticDescriptor Rule = new("PAWL006", "The result of a try-acquire is not checked",
         "This call returns null when the lock is busy, and the code after it then runs without the lock. Check the handle "
         + "for null, or call an acquire method that throws.",
-        "Reliability", DiagnosticSeverity.Warning, isEnabledByDefault: true);
+        "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true);
 
     public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule);
 
@@ -24,23 +24,23 @@ internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
     {
         context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.None);
         context.EnableConcurrentExecution();
-        context.RegisterOperationAction(Analyze, OperationKind.Invocation);
+        context.RegisterCompilationStartAction(start =>
+        {
+            var tests = new TestCode(start.Compilation);
+            start.RegisterOperationAction(call => Analyze(call, tests), OperationKind.Invocation);
+        });
     }
 
-    private static void Analyze(OperationAnalysisContext context)
+    private static void Analyze(OperationAnalysisContext context, TestCode tests)
     {
         var call = (IInvocationOperation)context.Operation;
-        if (!call.IsTry() || IsTest(context.ContainingSymbol) || IsHealthCheck(call.EnclosingMethod(context.ContainingSymbol)))
+        // A test often holds a lock to make it busy, and its assertions then fail without the lock.
+        if (!call.IsTry() || tests.Contains(context.ContainingSymbol) || IsHealthCheck(call.EnclosingMethod(context.ContainingSymbol)))
             return;
         var uses = Uses(call, []).ToList();
         if (!uses.Any(use => MayCheck(use, uses)) && IsFollowedByWork(call, uses))
             context.ReportDiagnostic(Diagnostic.Create(Rule, call.Syntax.GetLocation()));
     }
-
-    /// <summary>A test often holds a lock to make it busy, and its assertions then fail without the lock.</summary>
-    private static bool IsTest(ISymbol member) => member.GetAttributes()
-        .SelectMany(attribute => attribute.AttributeClass.SelfAndBaseTypes())
-        .Any(type => type.Name is "FactAttribute" or "TestAttribute" or "TestCaseAttribute" or "TestMethodAttribute");
 
     /// <summary>A health check only tests that the store replies, so a busy lock is a success there.</summary>
     private static bool IsHealthCheck(IMethodSymbol? method) => method?.ReturnType.AwaitedType().Name == "HealthCheckResult";
@@ -72,6 +72,8 @@ internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
         IUsingOperation or IExpressionStatementOperation or IAssignmentOperation { Target: IDiscardOperation } => false,
         IConditionalAccessOperation access when IgnoresNull(access) => false,
         IBinaryOperation or IIsPatternOperation => !OnlyGuardsDispose(use.Parent, uses),
+        // Reading a property of a null handle throws.
+        IPropertyReferenceOperation => true,
         _ => !use.IsDisposed() && !use.Ancestors().Any(IsLogging),
     };
 
@@ -102,16 +104,19 @@ internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
         var start = call.Outermost().Syntax.Span.End;
         var disposals = uses.Where(Operations.IsDisposed).Select(use => use.Syntax.SpanStart).Where(position => position > start);
         var end = disposals.DefaultIfEmpty(int.MaxValue).Max();
-        return scope.Descendants().Any(step => step.Syntax.SpanStart >= start && step.Syntax.SpanStart < end && IsWork(step));
+        return scope.Descendants().Any(step => step.Syntax.SpanStart >= start && step.Syntax.SpanStart < end && IsWork(step)
+            // A local function does its work where it is called, not where it is declared.
+            && !step.Ancestors().Any(function => function is ILocalFunctionOperation && function.Syntax.SpanStart >= start));
     }
 
     private static bool IsWork(IOperation step) => step switch
     {
-        IInvocationOperation call when call.IsDispose() || call.TargetMethod.Name == "ConfigureAwait" => false,
+        IInvocationOperation call when call.IsDispose() || call.TargetMethod.Name is "ConfigureAwait" or "FromResult" => false,
         IInvocationOperation call => !OnlyReports(call) && (call.Parent is IAwaitOperation || !call.Ancestors().Any(IsLogging)),
         // A task that was started earlier, unless it is the acquire itself.
         IAwaitOperation { Operation: not IInvocationOperation } => step.Type?.IsDisposable() != true,
-        _ => step is IAssignmentOperation or IIncrementOrDecrementOperation,
+        IAssignmentOperation => step.Parent is not (IObjectOrCollectionInitializerOperation or IAnonymousObjectCreationOperation),
+        _ => step is IIncrementOrDecrementOperation,
     };
 
     /// <summary>Returns whether the call logs, asserts, or creates an HTTP response such as <c>Ok()</c>.</summary>

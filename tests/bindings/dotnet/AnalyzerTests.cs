@@ -5,11 +5,11 @@ using Microsoft.CodeAnalysis.CSharp;
 using Microsoft.CodeAnalysis.Diagnostics;
 
 /// <summary>Runs the analyzers on the oldest compiler that they support. test_dotnet.py runs them from the package.</summary>
-public sealed class AnalyzerTests
+public sealed partial class AnalyzerTests
 {
     private const string Usings = """
-        using System; using System.Collections.Generic; using System.Diagnostics; using System.IO; using System.Linq;
-        using System.Threading; using System.Threading.Channels; using System.Threading.Tasks;
+        using System; using System.Collections.Generic; using System.Diagnostics; using System.Globalization; using System.IO; using System.Linq;
+        using System.Text; using System.Threading; using System.Threading.Channels; using System.Threading.Tasks;
         using Medallion.Threading; using Microsoft.AspNetCore.Http; using Microsoft.AspNetCore.Mvc;
         using Microsoft.Extensions.Diagnostics.HealthChecks; using Microsoft.Extensions.Logging; using Pawl; using Pawl.AspNetCore;
         """;
@@ -254,26 +254,6 @@ public sealed class AnalyzerTests
         Assert.DoesNotContain("suppress", problem.GetMessage(), StringComparison.OrdinalIgnoreCase);
     }
 
-    [Theory]
-    [InlineData("orders.Submit();", true)]
-    [InlineData("((IOrders)orders).Submit();", true)]
-    [InlineData("new Derived().Submit();", true)]
-    [InlineData("new Crud<int>().Save();", true)]
-    [InlineData("Task.Run(orders.Submit);", true)]
-    [InlineData("((IOrders)orders).List();", false)]
-    [InlineData("_ = nameof(orders.Submit);", false)]
-    public async Task ADirectCallToALockedActionIsAWarning(string statement, bool warns)
-    {
-        var problems = await AnalyzeAsync($$"""
-            interface IOrders { void Submit(); void List(); }
-            class Orders : ControllerBase, IOrders { [Lock("k")] public virtual void Submit() { } public void List() { } }
-            class Derived : Orders { public override void Submit() => base.Submit(); }
-            class Crud<T> : ControllerBase { [Lock("k")] public void Save() { } }
-            class Caller { void Run(Orders orders) { {{statement}} } }
-            """);
-        Assert.Equal(warns ? ["PAWL005"] : [], problems.Select(problem => problem.Id));
-    }
-
     public enum Form { Right, Escapes, LosesReentry, Unchecked, BlocksAndAwaits }
 
     /// <summary>Right and wrong ways to use a handle. Each is the body of a loop in AnalyzeLoopAsync.</summary>
@@ -489,11 +469,17 @@ public sealed class AnalyzerTests
         { Form.Right, "await using var probe = await locks.TryAcquireAsync(name); logger.LogInformation(name.Trim());" },
         { Form.Right, "IResult Ping() { using var probe = locks.TryAcquire(name); return Results.Ok(); }" },
         { Form.Right, "try { await locks.TryAcquireAsync(name); Debug.Fail(name); } catch (ArgumentException) { }" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name); logger.LogInformation(name, h!.FencingToken); await Work();" },
+        { Form.Right, "Task<object> Ping() { using var probe = locks.TryAcquire(name); return Task.FromResult<object>(new { Ready = true }); }" },
+        { Form.Right, "Step(); using var probe = locks.TryAcquire(name, Wait); void Later() => counter++;" },
+        { Form.Right, "IDisposable? Enter(out bool held) { var inner = locks.TryAcquire(name); held = inner != null; return inner; } using var h = Enter(out var held); if (held) Step();" },
 
         // The call never returns null for a busy lock, or may not.
         { Form.Right, "await using var h = await locks.TryAcquireAsync(name, Forever); await Work();" },
         { Form.Right, "await using var h = await service.AcquireAsync(name, TimeSpan.MaxValue); await Work();" },
         { Form.Right, "await using var h = await annotated.AcquireIfNeededAsync(name); await Work();" },
+        { Form.Right, "await using var h = await locks.TryAcquireAsync(name, TimeSpan.FromMilliseconds(-1)); await Work();" },
+        { Form.Right, "ILockHandle Fail() => throw null; IDisposable? Enter() { if (name is null) return null; return locks.TryAcquire(name) ?? Fail(); } using var h = Enter(); Step();" },
         { Form.Right, "using var buffer = annotated.TryAcquireBuffer(); Step();" },
         { Form.Right, "IDisposable? Enter() => locks.TryAcquire(name, Forever); using var h = Enter(); Step();" },
         { Form.Right, "IDisposable? Enter() { var inner = locks.TryAcquire(name); if (inner is null) throw new TimeoutException(); return inner; } using var h = Enter(); Step();" },
@@ -509,7 +495,7 @@ public sealed class AnalyzerTests
     };
 
     [Theory, MemberData(nameof(Forms))]
-    public async Task OnlyWrongFormsAreWarnings(Form form, string body)
+    public async Task OnlyWrongFormsAreReported(Form form, string body)
     {
         var problems = await AnalyzeLoopAsync(body);
         if (form == Form.Right)
@@ -525,22 +511,7 @@ public sealed class AnalyzerTests
             _ => ("PAWL006", "Check the handle for null"),
         };
         var problem = Assert.Single(problems);
-        Assert.Equal((id, DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
+        Assert.Equal((id, form == Form.Unchecked ? DiagnosticSeverity.Error : DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
         Assert.Matches(advice, problem.GetMessage());
-    }
-
-    [Theory]
-    [InlineData("[Xunit.Fact]", false)]
-    [InlineData("[Xunit.Theory]", false)]
-    [InlineData("[HttpPost]", true)]
-    public async Task ATestMayHoldALockWithoutCheckingIt(string attribute, bool warns)
-    {
-        var problems = await AnalyzeAsync($$"""
-            record Orders(ILockProvider locks, Action submit)
-            {
-                {{attribute}} public void Run() { using var held = locks.TryAcquire("k"); submit(); }
-            }
-            """);
-        Assert.Equal(warns ? ["PAWL006"] : [], problems.Select(problem => problem.Id));
     }
 }
