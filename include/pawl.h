@@ -348,8 +348,7 @@ struct pawl_client_options {
     int64_t command_timeout_ms;
     /* How long a release waits for the store's confirmation. Up to 60000, or PAWL_NO_WAIT. Default
      * 4500, or command_timeout_ms if that is longer. With the default, or a value up to 5000, a
-     * release stops waiting once the store is known to have been down for 1 s, unless the lock's
-     * minimum hold time is longer than its lease. */
+     * release stops waiting once the store is known to have been down for 1 s. */
     int64_t release_timeout_ms;
 
     /* The next four members apply to every acquire that leaves the member of the same name in
@@ -443,7 +442,7 @@ unsigned pawl_client_capabilities(const struct pawl_client *client);
  *
  * The call waits for as long as the store keeps confirming releases, and gives up when
  * release_timeout_ms passes without a confirmation. With the default timeout, it waits only 1.8 s
- * for a store that is known to be down, unless a lock's minimum hold time is longer than its lease.
+ * for a store that is known to be down.
  *
  * Pending acquires end with PAWL_ECLOSED, and completion callbacks that have not been dispatched
  * run inside this call. Lock handles still need pawl_lock_free(); until then they report
@@ -643,10 +642,9 @@ struct pawl_lock_options {
     enum pawl_mode mode;    /* Default PAWL_MODE_EXCLUSIVE. */
     int limit;              /* With PAWL_MODE_SEMAPHORE, 1 to PAWL_LIMIT_MAX. Otherwise 0. */
     /* The minimum hold time: the lock stays taken for this long after the grant, even if it is
-     * released earlier. Use it to keep a short scheduled job from running twice. After the release,
-     * the former owner has to wait like any other. If the holder crashes instead of releasing, the
-     * lock ends with its lease. 0 to PAWL_MAX_HOLD_MAX_MS. A value above 0 needs
-     * PAWL_CAP_MIN_HOLD. */
+     * released earlier or its holder crashes. Use it to keep a scheduled job from running twice.
+     * After the release, the former owner has to wait like any other. 0 to PAWL_MAX_HOLD_MAX_MS. A
+     * value above 0 needs PAWL_CAP_MIN_HOLD. */
     int64_t min_hold_ms;
 };
 

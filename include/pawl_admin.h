@@ -109,7 +109,7 @@ void pawl_lock_info_free(struct pawl_lock_info *info);
 enum pawl_holder_state {
     PAWL_HOLDER_HEALTHY,     /* Renewals are on time. The holder's work may still be hung. */
     PAWL_HOLDER_FIXED_LEASE, /* Acquired with PAWL_NO_RENEW, so it ends with its lease. */
-    PAWL_HOLDER_MIN_HOLD,    /* Released, but stays taken until its min_hold_ms has passed. */
+    PAWL_HOLDER_MIN_HOLD,    /* Released or expired, but stays until its min_hold_ms has passed. */
     PAWL_HOLDER_FOREIGN,     /* Another library's lock, whose renewals pawl cannot judge. */
     PAWL_HOLDER_ENDING,      /* The maximum hold time and grace period end within one lease. */
     PAWL_HOLDER_REVOKED,     /* pawl_force_release() has forbidden further renewals. */

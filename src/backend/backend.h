@@ -114,6 +114,9 @@ struct pawli_hold {
     enum pawl_mode mode;
     int limit;        /* the number of permits, if the mode is PAWL_MODE_SEMAPHORE */
     int64_t lease_ms; /* the requested lease, before any rounding by the store */
+    /* The lock stays taken this long after the grant, even if it is released or its lease ends. The
+     * store learns of this time only from a renewal, an extend or the release, so that a grant that
+     * nobody has used never starts it. A release with a shorter time takes it back. */
     int64_t min_hold_ms;
     /* The store should drop the lock this long after the grant; 0: never. Enforcing it is optional:
      * the engine releases the hold before that. */

@@ -20,9 +20,11 @@
 #include "core/multi_key_fsm.h"
 #include "core/result.h"
 #include "core/validity.h"
+#include "core/wait_policy.h"
 #include "engine/admission.h"
 #include "engine/context.h"
 #include "engine/lease.h"
+#include "engine/min_hold.h"
 #include "engine/operation.h"
 #include "net/loop.h"
 #include "platform/libc.h"
@@ -130,11 +132,6 @@ static bool may_stop_waiting(const struct pawli_part *part)
 
     if (!part->client->is_default.release_timeout &&
         part->client->opts.release_timeout_ms > PATIENT_RELEASE_MS)
-        return false;
-    /* Keep waiting if the minimum hold time is longer than the lease, because the store applies
-     * that time only when it gets the release. If the process exited first, the lock would end with
-     * its lease, and a scheduled job could run a second time. */
-    if (part->stored->hold.min_hold_ms > part->lease_ms)
         return false;
     return outage.error != 0 &&
            pawli_boot_ns() - outage.since_ns >= OUTAGE_WAIT_MS * PAWLI_NS_PER_MS;
@@ -576,7 +573,7 @@ static int accept_grant(struct pawli_part *part, const struct pawli_grant *grant
     return rc;
 }
 
-/* Fails a multi-key acquire that already holds some of its names. The error is reported only after
+/* Fails an acquire that already holds some of its names. The error is reported only after
  * those names are released. Otherwise the caller could retry at once, and find the names still
  * locked by its own failed acquire. */
 static void fail_after_release(struct pawl_lock *lock, int result, const char *detail)
@@ -666,6 +663,26 @@ void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns)
     }
 }
 
+static int replace_part(struct pawl_lock *lock, size_t index);
+
+/* Ends an acquire with a minimum hold time. After a temporary error, an acquire that may still wait
+ * releases its grant and starts again. It does so only once, so that a lasting error is reported.
+ */
+static void on_min_hold_stored(struct pawli_part *part, int result, const char *detail)
+{
+    struct pawl_lock *lock = part->handle;
+    bool may_wait =
+        !part->hold.try_once && pawli_boot_ns() < part->hold.deadline_ns && !lock->acquire_op.done;
+
+    if (result < 0 && may_wait && pawli_wait_retries(result, false, false) &&
+        !lock->acquire.has_restarted && replace_part(lock, 0) == 0) {
+        lock->acquire.has_restarted = true;
+        pawli_part_request(lock->parts[0]);
+    } else {
+        end_acquire(lock, result, detail);
+    }
+}
+
 static void on_part_acquired(struct pawli_part *part, int result, const char *detail)
 {
     struct pawl_lock *lock = part->handle;
@@ -674,12 +691,16 @@ static void on_part_acquired(struct pawli_part *part, int result, const char *de
     /* The acquire has already ended, and this result comes from canceling its remaining names. */
     if (!lock->acquire.is_running)
         return;
-    if (result != 0 || lock->n_granted == lock->n_parts)
+    if (result == 0 && !lock->acquire_op.done && pawli_min_hold_outlasts_lease(part)) {
+        lock->acquire_op.deadline_ns = pawli_client_request_deadline_ns(lock->client);
+        pawli_min_hold_store(part, on_min_hold_stored);
+    } else if (result != 0 || lock->n_granted == lock->n_parts) {
         end_acquire(lock, result, detail);
-    else if (lock->acquire_op.done)
+    } else if (lock->acquire_op.done) {
         end_acquire(lock, PAWL_ECANCELED, NULL);
-    else
+    } else {
         lock->multi_key.advance(lock, false);
+    }
 }
 
 static void count_wait(struct pawl_lock *lock)

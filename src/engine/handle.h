@@ -33,7 +33,8 @@ struct pawl_lock {
     size_t n_granted; /* how many of the handle's names have been granted */
     struct {
         bool is_running;
-        bool has_waited; /* the acquire had to wait, and is already counted in stats.waits */
+        bool has_waited;    /* the acquire had to wait, and is already counted in stats.waits */
+        bool has_restarted; /* it has released a grant whose minimum hold could not be stored */
         int64_t started_ns;
         int64_t max_hold_ms; /* the maximum hold time that the caller requested */
     } acquire;
@@ -58,8 +59,8 @@ struct pawl_lock {
         struct pawli_timer timer;
     } release;
     struct {
-        /* The error of a failed multi-key acquire, or 0. The caller gets it only after the names
-         * that were already granted have been released. */
+        /* The error of an acquire that failed after a grant, or 0. The caller gets it only after
+         * the names that were already granted have been released. */
         int result;
         char *detail;
     } failure;

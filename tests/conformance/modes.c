@@ -5,6 +5,7 @@
 #include "fixture.h"
 
 #define LONG_MIN_HOLD_MS 600000
+#define CRASH_LEASE_MS 2000
 
 static struct pawl_lock_options reader(const struct pawl_owner *lock_owner)
 {
@@ -234,6 +235,81 @@ TEST(min_hold_outlasts_the_release_until_it_is_revoked)
     pawl_lock_info_free(info);
     EXPECT(pawl_force_release(client_b, name, 0, 0), PAWL_OK);
     EXPECT(release(acquire(client_b, options_for(NULL))), PAWL_OK);
+}
+
+/* Leaves a lock in the store as a crash would, and waits until its lease has ended. */
+static void crash_holder(struct pawl_lock_options options)
+{
+    struct pawl_lock_info *info;
+    struct pawl_lock *lock;
+    bool has_expired;
+
+    options.lease_ms = CRASH_LEASE_MS;
+    options.max_hold_ms = CRASH_LEASE_MS;
+    lock = acquire(client_a, options);
+    EXPECT(pawl_lock_detach(lock, NULL, 0), PAWL_OK);
+    do {
+        pause_ms(100);
+        info = inspect();
+        has_expired = pawl_holder_state(info, info->holders[0]) == PAWL_HOLDER_MIN_HOLD;
+        pawl_lock_info_free(info);
+    } while (!has_expired);
+}
+
+TEST(min_hold_outlasts_a_crash_until_it_is_revoked)
+{
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    crash_holder(with_min_hold(options_for(NULL), LONG_MIN_HOLD_MS));
+    EXPECT(try_acquire(client_b, options_for(NULL)), PAWL_EBUSY);
+
+    struct pawl_lock_info *info = inspect();
+    assert_in_range(info->holders[0]->remaining_ms, LONG_MIN_HOLD_MS / 2, LONG_MIN_HOLD_MS + 1000);
+    pawl_lock_info_free(info);
+    EXPECT(pawl_force_release(client_b, name, 0, 0), PAWL_OK);
+    EXPECT(try_acquire(client_b, options_for(NULL)), PAWL_OK);
+}
+
+TEST(min_hold_of_a_crashed_holder_keeps_one_permit)
+{
+    REQUIRE(PAWL_CAP_SEMAPHORE);
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    crash_holder(with_min_hold(permit(NULL, 2), LONG_MIN_HOLD_MS));
+    struct pawl_lock *other = acquire(client_b, permit(NULL, 2));
+    EXPECT(try_acquire(client_b, permit(NULL, 2)), PAWL_EBUSY);
+    EXPECT(release(other), PAWL_OK);
+}
+
+TEST(min_hold_of_a_crashed_holder_ends_on_time)
+{
+    enum { MIN_HOLD_MS = 2 * CRASH_LEASE_MS, CLOCK_ERROR_MS = 5 };
+    struct pawl_lock_options options = with_min_hold(options_for(NULL), MIN_HOLD_MS);
+    int64_t start_ms = now_ms();
+
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    options.lease_ms = CRASH_LEASE_MS;
+    EXPECT(pawl_lock_detach(acquire(client_a, options), NULL, 0), PAWL_OK);
+    EXPECT(release(acquire(client_b, options_for(NULL))), PAWL_OK);
+    assert_true(now_ms() - start_ms >= MIN_HOLD_MS - CLOCK_ERROR_MS);
+}
+
+TEST(holder_in_its_min_hold_shows_its_lease_and_is_revoked_like_any_other)
+{
+    struct pawl_lock_options options = with_min_hold(options_for(NULL), LONG_MIN_HOLD_MS);
+
+    REQUIRE(PAWL_CAP_MIN_HOLD);
+    options.lease_ms = CRASH_LEASE_MS;
+    struct pawl_lock *lock = acquire(client_a, options);
+    struct pawl_lock_info *info = inspect();
+    assert_int_equal(info->holders[0]->count, 1);
+    assert_in_range(info->holders[0]->remaining_ms, 1, CRASH_LEASE_MS + 1000);
+    pawl_lock_info_free(info);
+
+    /* The holder never releases, so the lock passes on at the end of its lease. */
+    EXPECT(pawl_force_release(client_b, name, 0, 0), PAWL_OK);
+    struct pawl_lock *next = acquire(client_b, options_for(NULL));
+    assert_true(pawl_is_lost(pawl_lock_check(lock)));
+    EXPECT(release(next), PAWL_OK);
+    pawl_lock_free(lock);
 }
 
 TEST(waiter_gets_the_lock_after_the_min_hold)

@@ -218,6 +218,18 @@ static void check_detached(struct sim_world *w, struct sim_lock_state *lock)
         sim_fail(w, "I3: the lock ended before the deadline of a detached handle");
 }
 
+/* The minimum hold of a new handle must outlast a crash of its client at this moment. */
+static void check_min_hold_is_stored(struct sim_world *w, const struct sim_handle *handle,
+                                     const struct sim_grant *grant)
+{
+    const struct sim_snap *snap =
+        sim_holder(&w->check->lock[handle->lock_number].record, handle->token);
+
+    if (handle->min_hold_ms > 0 && grant->void_ns == 0 && snap->live && !snap->revoked &&
+        snap->end_ms < MIN(snap->granted_ms, sim_server_us(w) / 1000) + handle->min_hold_ms)
+        sim_fail(w, "a lock was delivered before its minimum hold time was stored");
+}
+
 void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t started_ns)
 {
     /* After data loss and a backward clock step, two grants can have the same token. */
@@ -237,6 +249,8 @@ void sim_check_granted(struct sim_world *w, struct sim_handle *handle, int64_t s
                  (unsigned long long)handle->token, sim_hold_id(handle));
     else if (grant->end_ns < started_ns && !(sim_is_nested(handle) && grant->void_ns != 0))
         sim_fail(w, "I7: acquire reported a grant that ended before the call");
+    else
+        check_min_hold_is_stored(w, handle, grant);
     check_detached(w, &w->check->lock[handle->lock_number]);
     pawli_list_append(&w->check->handles, &handle->link);
 }

@@ -115,7 +115,7 @@ static unsigned read_lock(struct sim_world *w, const struct fr_db *db, int lock)
     if (fr_peek(db, &state->key) != NULL || fr_peek(db, &state->queue) != NULL)
         facts |= IN_USE;
     for (size_t i = 0; i < record->n_holders; i++)
-        if (record->holder[i].n_ids == 0)
+        if (record->holder[i].n_ids == 0 || record->holder[i].end_ms > record->holder[i].expire_ms)
             facts |= IN_MIN_HOLD;
     return facts;
 }

@@ -4,6 +4,7 @@
  * expiry.
  */
 #include "check_store.h"
+#include "platform/libc.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -24,7 +25,7 @@ static struct sim_snap *add_holder(struct sim_record *record, int64_t expire_ms)
     snap = &record->holder[record->n_holders++];
     memset(snap, 0, offsetof(struct sim_snap, id));
     snap->live = true;
-    snap->expire_ms = expire_ms;
+    snap->expire_ms = snap->end_ms = expire_ms;
     return snap;
 }
 
@@ -36,7 +37,7 @@ static void read_group_holder(struct sim_world *w, int64_t now_ms, const struct 
     const char *owner = strchr(pair->field.data, ' ');
     char *text = pair->value.data;
     int64_t number[N_NUMBERS];
-    int64_t n_handles = 0;
+    int64_t n_handles = 0, end_ms;
     char count_name[TEXT_MAX + 24];
     struct fr_bytes count_field;
     const struct fr_bytes *count;
@@ -48,11 +49,17 @@ static void read_group_holder(struct sim_world *w, int64_t now_ms, const struct 
         sim_fail(w, "field %s of a group is not a holder", pair->field.data);
         return;
     }
-    if (number[EXPIRES] < now_ms)
+    for (const char *at = text; (at = strstr(at, ":m")) != NULL; at++)
+        number[MIN_HOLD] = MAX(number[MIN_HOLD], strtoll(at + 2, NULL, 10));
+    end_ms = number[EXPIRES];
+    if (number[MIN_HOLD] > 0 && number[REVOKED] == 0 && text[1] != '\n')
+        end_ms = MAX(end_ms, number[GRANTED] + number[MIN_HOLD]);
+    if (end_ms < now_ms)
         return;
-    if (number[EXPIRES] > entry->expire_ms)
+    if (end_ms > entry->expire_ms)
         sim_fail(w, "a group expires before one of its holders");
     snap = add_holder(record, number[EXPIRES]);
+    snap->end_ms = end_ms;
     snap->token = (uint64_t)number[TOKEN];
     snap->granted_ms = number[GRANTED];
     snap->lifetime_ms = number[LIFETIME];
@@ -60,7 +67,8 @@ static void read_group_holder(struct sim_world *w, int64_t now_ms, const struct 
     (void)snprintf(snap->owner, sizeof snap->owner, "%s", owner + 1);
     for (text++; *text != '\n' && snap->n_ids < IDS_MAX; text++) {
         (void)snprintf(snap->id[snap->n_ids++], 33, "%.32s", text);
-        n_handles += strtoll(text + 32 + strlen(":0:"), &text, 10);
+        text = text[33] == 'm' ? strchr(text + 33, ':') : text + 32;
+        n_handles += strtoll(text + strlen(":0:"), &text, 10);
     }
     (void)snprintf(count_name, sizeof count_name, snap->n_ids > 0 ? "%s" : "%s:%llu", snap->owner,
                    (unsigned long long)snap->token);
@@ -296,6 +304,8 @@ static void check_min_hold(struct sim_world *w, struct sim_grant *grant, const s
         return;
     if (was->n_ids == 0 && (!now->live || now->n_ids > 0))
         sim_fail(w, "script '%s' ended a minimum hold", cmd->script);
+    if (!now->live && strcmp(cmd->script, "release") != 0 && was->expire_ms < now_ms)
+        sim_fail(w, "script '%s' ended the minimum hold of an expired lease", cmd->script);
     if (now->n_ids >= was->n_ids)
         return;
     if (min_hold_ms > grant->min_hold_ms)
@@ -315,7 +325,7 @@ static void check_ended(struct sim_world *w, struct sim_lock_state *lock,
     for (int i = 0; i < was->n_ids; i++)
         if ((other || !sim_has_id(now, was->id[i])) && !expired && !may_end(cmd, was->id[i]))
             sim_fail(w, "a live hold vanished without its release (script '%s')", cmd->script);
-    if (!expired && grant != NULL)
+    if (fr_now_ms(&w->server.db) <= was->end_ms && grant != NULL)
         check_min_hold(w, grant, was, now, cmd);
     if (expired && other && was->n_ids > 0 && w->fault_free &&
         (grant == NULL || grant->late_reentry_ns == 0))

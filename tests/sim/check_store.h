@@ -36,6 +36,7 @@ struct sim_snap {
     int64_t granted_ms;
     int64_t lifetime_ms; /* the maximum hold time and the grace period, or 0 */
     int64_t expire_ms;
+    int64_t end_ms; /* expire_ms, or the end of a stored minimum hold time if that is later */
     char id[IDS_MAX][33];
 };
 

@@ -62,6 +62,7 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
     const char *owner = native ? record.owner : entry->key;
     struct pawl_owner_info *item = pawli_lock_info_add(info, holds ? PAWLI_HOLDER : PAWLI_WAITER,
                                                        owner, strlen(owner), record.process);
+    int64_t lease_left_ms;
 
     if (item == NULL)
         return false;
@@ -87,6 +88,12 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
     item->hard_deadline_ms = record.hard_deadline_ms;
     item->revoked = record.revoked;
     item->in_transaction = entry->has_ended;
+    if (pawli_record_outlasts_lease(&record, entry->remaining_ms, &lease_left_ms)) {
+        if (lease_left_ms >= 0)
+            item->remaining_ms = lease_left_ms;
+        else
+            item->count = 0; /* as after a release, only the minimum hold is left */
+    }
     return true;
 }
 
@@ -120,11 +127,16 @@ static bool revoke_entry(struct query *q, const struct pawli_entry *entry)
     struct pawli_record record;
     bool native = pawli_record_parse(entry->value, &record);
     unsigned needed = native ? PAWL_FORCE_NOW : PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN;
+    int64_t lease_left_ms;
+    bool outlasts_lease = pawli_record_outlasts_lease(&record, entry->remaining_ms, &lease_left_ms);
+    /* After its release or the end of its lease, an entry stays only for its minimum hold time.
+     * Nobody works under it, so it can be deleted even without PAWL_FORCE_NOW. */
+    bool is_idle = (native && record.n_holds == 0) || (outlasts_lease && lease_left_ms < 0);
 
     q->request.entry = *entry;
-    /* An entry without holds has been released, and stays only for its minimum hold time. Nobody
-     * works under it, so it can be deleted even without PAWL_FORCE_NOW. */
-    if ((q->query->flags & needed) == needed || (native && record.n_holds == 0)) {
+    /* A revocation ends the minimum hold. It must leave the lease that the holder relies on. */
+    q->request.lease_ms = outlasts_lease ? record.ttl_ms : 0;
+    if ((q->query->flags & needed) == needed || is_idle) {
         submit(q, PAWLI_ORDERED_REMOVE);
     } else if (!native) {
         finish(q, PAWL_EINVAL, "another library holds the lock, so it can only be deleted");
@@ -255,7 +267,7 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
     else if (!q->matched && has_unreadable_holder(request))
         finish(q, PAWL_EVERSION,
                "another release of pawl holds the lock in its own data format; use that release");
-    else if (request->is_inspection)
+    else if (q->query->kind == PAWLI_QUERY_INSPECT)
         finish(q, describe_lock(q, pawli_count_holders(request->entries, request->n_entries)),
                NULL);
     else
@@ -275,13 +287,12 @@ int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query)
         query_holders(q);
         return 0;
     }
-    q->request =
-        (struct pawli_ordered_request){ .op = PAWLI_ORDERED_LIST,
-                                        .name = query->name,
-                                        .wants_list = true,
-                                        .wants_details = true,
-                                        .is_inspection = query->kind == PAWLI_QUERY_INSPECT,
-                                        .done = on_reply };
+    q->request = (struct pawli_ordered_request){ .op = PAWLI_ORDERED_LIST,
+                                                 .name = query->name,
+                                                 .wants_list = true,
+                                                 .wants_details = true,
+                                                 .is_inspection = true,
+                                                 .done = on_reply };
     rc = q->store->transport->submit(q->store, &q->request);
     if (rc < 0)
         free(q);

@@ -155,6 +155,10 @@ struct hold {
     /* The hold's last write was acknowledged when its entry already held the lock. */
     bool confirmed;
     int64_t granted_ns;
+    /* The end of the hold's minimum hold time as a Unix time, once a renewal has stored it. If that
+     * has raised the end in the entry, replaced_end_ms is the earlier value. */
+    int64_t min_hold_end_ms, replaced_end_ms;
+    bool has_raised_end;
     int64_t since_ns; /* when the acquire, release or withdrawal began */
     /* After this time a failing release or withdrawal may stop, because the entry has expired. */
     int64_t expiry_ns;
@@ -271,11 +275,18 @@ static bool must_read(const struct contender *c)
     return c->state == UNKNOWN || c->state == RECHECKING;
 }
 
-/* Returns whether the owner's entry accepts no new holds: it was revoked, or it was released and
- * stays only for its minimum hold time. The owner can queue again only after it is gone. */
+/* Returns whether the owner's entry accepts no new holds: it was revoked, or it stays only for its
+ * minimum hold time, after its release or the end of its lease. The owner can queue again only
+ * after it is gone. */
 static bool entry_is_closed(const struct contender *c)
 {
-    return c->value != NULL && (c->record.revoked || c->record.n_holds == 0);
+    const struct pawli_record *record = &c->record;
+
+    if (c->value == NULL)
+        return false;
+    return record->revoked || record->n_holds == 0 ||
+           (record->min_hold_end_ms != 0 && record->min_hold_end_ms > pawli_unix_ms() &&
+            record->queued_ms + record->ttl_ms + CLOCK_SKEW_MS < pawli_unix_ms());
 }
 
 /* ---- States ---- */
@@ -1069,14 +1080,39 @@ static void send_without_value(struct contender *c, enum purpose purpose, enum p
 
 /* Sets the lease for the entry's next write. An owner's holds can have different leases, and each
  * write replaces the entry's lease. A short lease is therefore lengthened to the latest deadline of
- * any hold, or the lock would expire while that hold still relies on it. */
-static void set_record_lease(struct contender *c, struct pawli_record *record, int64_t lease_ms)
+ * any hold, or the lock would expire while that hold still relies on it.
+ *
+ * Returns for how long the store must keep the entry. That includes the rest of a minimum hold
+ * time, which must outlast a crash of the holder. */
+static int64_t set_record_lease(struct contender *c, struct pawli_record *record, int64_t lease_ms)
 {
     int64_t promised_ms =
         (c->promised_ns - pawli_boot_ns() + PAWLI_NS_PER_MS - 1) / PAWLI_NS_PER_MS;
 
     record->lease_ms = effective_lease_ms(c, lease_ms);
     record->ttl_ms = MAX(record->lease_ms, promised_ms);
+    if (record->min_hold_end_ms == 0)
+        return record->ttl_ms;
+    record->queued_ms = pawli_unix_ms();
+    return MAX(record->ttl_ms, record->min_hold_end_ms - record->queued_ms);
+}
+
+static int64_t min_hold_left_ms(const struct hold *h)
+{
+    return h->base.min_hold_ms - (pawli_boot_ns() - h->granted_ns) / PAWLI_NS_PER_MS;
+}
+
+static void store_min_hold(struct hold *h, struct pawli_record *record)
+{
+    if (h->state != GRANTED || h->base.min_hold_ms == 0)
+        return;
+    if (h->min_hold_end_ms == 0)
+        h->min_hold_end_ms = pawli_unix_ms() + min_hold_left_ms(h);
+    if (h->min_hold_end_ms > record->min_hold_end_ms) {
+        h->has_raised_end = true;
+        h->replaced_end_ms = record->min_hold_end_ms;
+        record->min_hold_end_ms = h->min_hold_end_ms;
+    }
 }
 
 /* Chooses the id of the owner's entry. If entries expire by themselves, the id depends only on the
@@ -1126,6 +1162,7 @@ static void send_add_hold(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
     bool alone = record.n_holds == 1 && pawli_record_has_hold(&record, h->base.id);
+    int64_t keep_ms;
 
     if (c->state == ABSENT) {
         /* Choose a new id for each entry. If a ZooKeeper entry reused an earlier entry's id, a
@@ -1143,27 +1180,28 @@ static void send_add_hold(struct contender *c, struct hold *h)
     name_renewer(c, h, &record);
     if (c->state != HOLDING || alone)
         record_grant_time(h, &record);
-    set_record_lease(c, &record, h->base.lease_ms);
+    keep_ms = set_record_lease(c, &record, h->base.lease_ms);
     c->attempt.value = pawli_record_format(&record, NULL, &h->base);
     c->attempt.hold = h;
-    submit(c, ADD_HOLD, c->state == ABSENT ? PAWLI_ORDERED_CREATE : PAWLI_ORDERED_UPDATE,
-           record.ttl_ms);
+    submit(c, ADD_HOLD, c->state == ABSENT ? PAWLI_ORDERED_CREATE : PAWLI_ORDERED_UPDATE, keep_ms);
 }
 
 static void send_drop_hold(struct contender *c, struct hold *h)
 {
     struct pawli_record record = c->record;
     int64_t unix_ms = pawli_unix_ms();
-    /* The rest of a minimum hold time that an earlier release by this owner has stored in the
-     * entry. This release must not shorten it. */
-    int64_t min_hold_ms = record.min_hold_end_ms - unix_ms;
+    /* The rest of a minimum hold time that another hold of this owner has stored in the entry. This
+     * release must not shorten it. The hold's own time is replaced by that of its release. */
+    bool is_own_end = h->has_raised_end && record.min_hold_end_ms == h->min_hold_end_ms;
+    int64_t min_hold_ms = (is_own_end ? h->replaced_end_ms : record.min_hold_end_ms) - unix_ms;
     bool last = record.n_holds == 1;
 
     c->attempt.hold = h;
     if (h->state == RELEASING)
-        min_hold_ms = MAX(min_hold_ms, h->base.min_hold_ms -
-                                           (pawli_boot_ns() - h->granted_ns) / PAWLI_NS_PER_MS);
+        min_hold_ms = MAX(min_hold_ms, min_hold_left_ms(h));
     record.min_hold_end_ms = min_hold_ms > 0 ? unix_ms + min_hold_ms : 0;
+    if (min_hold_ms > 0)
+        record.queued_ms = unix_ms;
     if (last && (min_hold_ms <= 0 || record.revoked)) {
         send_without_value(c, DROP_HOLD, PAWLI_ORDERED_REMOVE);
         return;
@@ -1187,14 +1225,17 @@ static bool send_renewal(struct contender *c)
         } else if (record.revoked) {
             renewal->done(renewal, PAWL_ELOST_REVOKED, 0, 0, NULL);
         } else {
+            int64_t keep_ms;
+
             FOR_EACH_HOLD (h, c) {
                 pawli_record_set_count(&record, c->value, &h->base);
                 name_renewer(c, h, &record);
+                store_min_hold(h, &record);
             }
-            set_record_lease(c, &record, renewal->lease_ms);
+            keep_ms = set_record_lease(c, &record, renewal->lease_ms);
             c->attempt.value = pawli_record_format(&record, NULL, NULL);
             c->attempt.renewal = renewal;
-            submit(c, RENEW, PAWLI_ORDERED_UPDATE, record.ttl_ms);
+            submit(c, RENEW, PAWLI_ORDERED_UPDATE, keep_ms);
             return true;
         }
     }

@@ -88,7 +88,7 @@ enum pawli_ordered_op {
     PAWLI_ORDERED_CREATE,
     /* Writes `value` if the stored entry still has the version in `entry`, and returns the new
      * version and session in `entry`. With lease_ms > 0 the write also renews the entry. With
-     * lease_ms 0 the expiry stays as it is, and the entry may belong to another client, as when an
+     * lease_ms 0 the expiry stays as it is. The entry may belong to another client, as when an
      * operator revokes a lock. */
     PAWLI_ORDERED_UPDATE,
     /* Deletes the entry if it still has the version in the request's `entry`. */
@@ -142,7 +142,7 @@ struct pawli_ordered_request {
     bool only_holders;
     /* The list must fill in all members of each entry, except remaining_ms. */
     bool wants_details;
-    /* For pawl_inspect(): the first PAWL_INFO_LIST_MAX holders in the list must have
+    /* To inspect or revoke: the first PAWL_INFO_LIST_MAX holders in the list must have
      * remaining_ms. */
     bool is_inspection;
 

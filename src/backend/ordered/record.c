@@ -23,6 +23,7 @@
 #define HOLD_LEN ((size_t)PAWLI_ID_LEN + COUNT_DIGITS + 4)
 /* The largest timestamp that a record may contain. In nanoseconds it still fits into an int64_t. */
 #define TIME_MAX_MS (INT64_C(1) << 43)
+#define ROUNDING_MS 1000 /* etcd counts leases in whole seconds */
 
 /* *at must point to a newline. Copies the line after it, and moves *at to the newline that ends
  * that line. Returns false if the line is missing or too long. */
@@ -75,6 +76,18 @@ bool pawli_record_parse(const char *value, struct pawli_record *ret_record)
         return true;
     *ret_record = (struct pawli_record){ .mode = PAWL_MODE_EXCLUSIVE };
     return false;
+}
+
+bool pawli_record_outlasts_lease(const struct pawli_record *record, int64_t remaining_ms,
+                                 int64_t *ret_lease_left_ms)
+{
+    /* Both times come from the writer's clock, so clock skew does not affect the difference. */
+    int64_t written_ms = record->min_hold_end_ms - record->queued_ms;
+    int64_t age_ms = written_ms - remaining_ms - ROUNDING_MS;
+
+    *ret_lease_left_ms = record->ttl_ms - MAX(age_ms, 0);
+    return record->n_holds > 0 && record->min_hold_end_ms != 0 &&
+           remaining_ms > record->ttl_ms + ROUNDING_MS;
 }
 
 bool pawli_record_has_other_version(const char *value)

@@ -34,10 +34,10 @@ struct pawli_record {
     int64_t ttl_ms;
     /* The next four members are Unix times on the writer's clock, or 0. Mutual exclusion does not
      * depend on them, so a wrong clock cannot cause two holders. */
-    int64_t queued_ms;        /* when the owner joined the queue */
-    int64_t since_ms;         /* when the owner got the lock; for a waiter, its last write */
+    int64_t queued_ms; /* when the owner joined the queue; in a minimum hold, its last write */
+    int64_t since_ms;  /* when the owner got the lock; for a waiter, its last write */
     int64_t hard_deadline_ms; /* when the maximum hold time ends */
-    int64_t min_hold_end_ms;  /* when the minimum hold time of a released hold ends */
+    int64_t min_hold_end_ms;  /* when the minimum hold time ends */
     char process[160];
     char owner[PAWL_OWNER_TEXT_MAX + 1];
     const char *holds; /* the lines of the holds; points into the text that was parsed */
@@ -54,6 +54,12 @@ bool pawli_record_has_hold(const struct pawli_record *record, const char *id);
  * string that the caller frees, or NULL if out of memory. */
 char *pawli_record_format(const struct pawli_record *record, const char *drop_id,
                           const struct pawli_hold *add);
+
+/* Returns whether a holder's entry, which expires in `remaining_ms`, was written to last for a
+ * minimum hold time instead of its lease. If so, sets *ret_lease_left_ms to what is left of that
+ * lease, which is negative once the holder has stopped renewing it. */
+bool pawli_record_outlasts_lease(const struct pawli_record *record, int64_t remaining_ms,
+                                 int64_t *ret_lease_left_ms);
 
 /* Returns the owner's re-entry count: the sum of the counts of all holds. Only for display. */
 int pawli_record_count_handles(const struct pawli_record *record);

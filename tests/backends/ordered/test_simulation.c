@@ -1160,6 +1160,29 @@ static void minimum_hold_is_confirmed_after_a_lost_reply_only_if_it_is_stored(vo
     }
 }
 
+/* The engine releases a grant without its minimum hold time if the application never got it. */
+static void release_without_a_minimum_hold_takes_back_only_its_own(void **state)
+{
+    (void)state;
+    for (int64_t outer_ms = 0; outer_ms <= 2 * LEASE_MS; outer_ms += 2 * LEASE_MS) {
+        start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS });
+        struct job *outer = enqueue(0, NULL);
+        struct job *unused = enqueue(0, outer);
+        outer->hold.min_hold_ms = outer_ms;
+        unused->hold.min_hold_ms = 100 * LEASE_MS;
+        world_run((LEASE_MS / 3 + 500) * MS); /* one renewal */
+        assert_true(world.queue[0].remaining_ms > 99 * LEASE_MS);
+        release(outer, 0);
+        unused->hold.min_hold_ms = 0;
+        release(unused, 0);
+        world_run(LEASE_MS * MS);
+        assert_int_equal(world.queue_len, outer_ms > 0);
+        world_run(LEASE_MS * MS);
+        assert_int_equal(world.queue_len, 0);
+        stop();
+    }
+}
+
 static void wait_that_times_out_during_the_owners_minimum_hold_is_finished(void **state)
 {
     (void)state;
@@ -1676,6 +1699,7 @@ int main(void)
         cmocka_unit_test(handoff_after_a_long_wait_has_the_full_lease),
         cmocka_unit_test(wait_timeout_does_not_interrupt_the_write_after_a_handoff),
         cmocka_unit_test(minimum_hold_is_confirmed_after_a_lost_reply_only_if_it_is_stored),
+        cmocka_unit_test(release_without_a_minimum_hold_takes_back_only_its_own),
         cmocka_unit_test(wait_that_times_out_during_the_owners_minimum_hold_is_finished),
         cmocka_unit_test(new_waiter_is_told_to_wait_only_after_a_recent_reply),
         cmocka_unit_test(frozen_waiter_is_not_granted_an_expired_entry),

@@ -126,26 +126,21 @@ static void release_waits_for_the_first_second_of_an_outage(void **state)
     pawl_client_close(client);
 }
 
-static void release_that_starts_a_minimum_hold_waits_through_an_outage(void **state)
+static void minimum_hold_needs_no_release(void **state)
 {
     struct server *s = *state;
-    struct pawl_client_options opts = { PAWL_SIZE, .command_timeout_ms = 60000 };
+    struct pawl_client_options opts = { PAWL_SIZE };
     struct pawl_lock_options once = { PAWL_SIZE, .min_hold_ms = 600000 };
     struct pawl_client *client = open_client(s->url, &opts);
     struct pawl_lock *lock = acquire_with(client, "job", &once);
-    struct done done = { 0 };
 
     server_do(s, "SAVE");
     server_kill(s);
-    EXPECT_RESULT(pawl_lock_release_async(lock, on_done, &done), 0);
-    dispatch_for(client, 1500);
-    server_relaunch(s);
-    await_done(client, &done, 20000);
-    EXPECT_RESULT(done.result, 0);
-    assert_true(server_int(s, "PTTL job") > 30000);
-    server_do(s, "FLUSHALL");
+    assert_true(pawl_lock_release(lock) < 0);
     pawl_lock_free(lock);
     pawl_client_close(client);
+    server_relaunch(s);
+    assert_true(server_int(s, "PTTL job") > 500000);
 }
 
 static void resent_release_of_one_of_two_counts_once(void **state)
@@ -299,7 +294,7 @@ int main(void)
         SERVED(resent_release_succeeds),
         SERVED(release_after_data_loss_reports_lost),
         SERVED(release_waits_for_the_first_second_of_an_outage),
-        SERVED(release_that_starts_a_minimum_hold_waits_through_an_outage),
+        SERVED(minimum_hold_needs_no_release),
         SERVED(resent_release_of_one_of_two_counts_once),
         SERVED(release_works_at_the_memory_limit),
         cmocka_unit_test(rejected_release_is_reported_and_retried),

@@ -18,6 +18,7 @@ local max_listed = 100
 local max_text, max_value = 256, 128
 
 --@import server_time, parse_hold, read_record, list_holders, count_holds, shown_process
+--@import holder_end_ms
 local now_us = server_time()
 local record, err = read_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
@@ -52,6 +53,11 @@ if not record.foreign then
   table.sort(live, function(a, b) return a.token - b.token < 0 end)
   for i = 1, math.min(#live, max_listed) do
     local holder = live[i]
+    -- Show a holder that has outlived its lease like one that has released in its minimum hold.
+    if holder.expires_ms < record.now_ms then
+      holder.expires_ms, holder.holds, holder.max_lifetime_ms = holder_end_ms(holder), '', '0'
+      holder.longest_lease_ms = holder.expires_ms - record.now_ms
+    end
     local ttl_ms, _, n_handles = holder.expires_ms - record.now_ms, count_holds(holder)
     -- Report the lease that was requested last, or the TTL if that is longer. The longest lease may
     -- belong to a hold that was released since, and would make renewals look overdue.

@@ -8,7 +8,8 @@
 --
 -- Each holder has its own expiry, and the key's TTL covers the latest one. Expired holders occupy
 -- the lock until a sweep (sweep_group) reads all holders and removes them. No holder expires before
--- the "next sweep" time, so until then a script reads only the holder that it needs.
+-- the "next sweep" time, so until then a script reads only the holder that it needs. For all of
+-- this, a holder expires at holder_end_ms, which includes its minimum hold time.
 
 local FIELD_HEADER = '@t'
 -- Captures the mode, the limit, and the times of the last and the next sweep.
@@ -103,8 +104,14 @@ local function sweep_group(record)
       holder.expires_ms = now_ms + holder.longest_lease_ms
       table.insert(repaired, holder)
     end
+    -- The step would also lengthen a minimum hold, which counts from the grant.
+    if holder_end_ms(holder) > holder.expires_ms and holder.granted_ms + 0 > now_ms then
+      holder.granted_ms = format_integer(now_ms)
+      table.insert(repaired, holder)
+    end
+    local end_ms = holder_end_ms(holder)
     first_expiry_ms, last_expiry_ms =
-      math.min(first_expiry_ms, holder.expires_ms), math.max(last_expiry_ms, holder.expires_ms)
+      math.min(first_expiry_ms, end_ms), math.max(last_expiry_ms, end_ms)
   end
   -- A holder is still live in the millisecond of its expiry. Without the added 1 ms, the TTL could
   -- then be 0, which deletes the key.
@@ -157,7 +164,7 @@ end
 -- Stores a new or changed holder in the group form, converting a plain (two-field) record if
 -- necessary. Returns the server's error, if any.
 local function save_in_group(record, holder)
-  local owner, expires_ms = holder.owner, holder.expires_ms
+  local owner, end_ms = holder.owner, holder_end_ms(holder)
   local field, count_field = HOLDER_PREFIX .. owner, owner
   -- A holder without holds is a released one. parse_holder builds the same count_field, and both
   -- must change together.
@@ -175,7 +182,7 @@ local function save_in_group(record, holder)
   local fields = {count_field, n_handles == 1 and '1' or n_handles, field, format_holder(holder)}
   -- A holder without a field is not stored yet, and adds one to the size.
   local size = holder.field and record.size or record.size + 1
-  local err = write_group(record, fields, 1, expires_ms, expires_ms, size)
+  local err = write_group(record, fields, 1, end_ms, end_ms, size)
   if err then return err end
   -- Delete the old fields only after writing the new ones. In the other order, the hash could
   -- become empty and disappear, and a cluster node cannot create a key in a migrating slot.

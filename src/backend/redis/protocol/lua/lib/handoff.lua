@@ -217,8 +217,9 @@ local function admit_waiters(context, record)
     -- holders maps each owner that has the lock, or is about to get it, to its holder or waiter.
     local holders, entries, holds = find_holders(record, waiters), {}, {}
     for i, waiter in ipairs(waiters) do
+      -- A waiter in holders has no holds.
       local holder = holders[waiter.owner]
-      if holder and holder.revoked then break end
+      if holder and holder.holds and is_closed(holder, record.now_ms) then break end
       entries[i] = waiter.entry
       -- If the waiter's owner already has the lock, a second grant would overwrite the first. Only
       -- remove such a waiter from the queue. Its next heartbeat finds the entry gone, and the
@@ -229,7 +230,7 @@ local function admit_waiters(context, record)
     if entries[1] and not grant_to_waiters(context, record, entries, holds) then
       return NO_WAITER
     end
-    -- entries is shorter if the loop above has stopped at a waiter whose owner was revoked.
+    -- entries is shorter if the loop above has stopped at a waiter whose holder is closed.
     if #entries < #waiters then return MUST_WAIT end
     if next_waiter then
       --@import notify_waiter

@@ -4,7 +4,8 @@
 --   owner, token, granted_ms, max_lifetime_ms   strings, fixed at the grant
 --   holder_info       the process of the grant, and a line "<hold id> <process>" for each re-entry
 --                     by another process
---   holds             "<hold id>:<mode>:<handles> " for each hold; '' after the last release
+--   holds             "<hold id>:<mode>:<handles> " for each hold; '' after the last release. A
+--                     renewal stores a hold's minimum hold time as "<hold id>:m<ms>:<mode>:...".
 --   expires_ms        when its lease ends
 --   lease_ms          the lease that was requested last, which is shown to operators
 --   longest_lease_ms  the longest lease so far; no client counts on more time than this
@@ -54,7 +55,7 @@ end
 local function shown_process(holder)
   local grantee = string.match(holder.holder_info, '^[^\n]*')
   local process = grantee
-  for id in string.gmatch(holder.holds, '(%x+):%d:%d+ ') do
+  for id in string.gmatch(holder.holds, '(%x+):%S+ ') do
     process = string.match(holder.holder_info, '\n' .. id .. ' ([^\n]*)') or grantee
     if not string.find(process, ' fixed$') then break end
   end
@@ -72,12 +73,33 @@ local function count_holds(holder)
   return n_holds, n_handles
 end
 
--- Updates the re-entry count of each hold from holds, a list of "<hold id>:<mode>:<handles> " that
--- the client has sent. The counts are only shown to operators; no locking rule uses them.
-local function update_handles(holder, holds)
-  for id_and_mode, handles in string.gmatch(holds, '(%x+:%d:)(%d+)') do
-    holder.holds = string.gsub(holder.holds, id_and_mode .. '%d+', id_and_mode .. handles)
+-- Updates the re-entry count and the minimum hold time of each stored hold from holds, a list like
+-- holder.holds that the client has sent. The counts are only shown to operators.
+local function update_holds(holder, holds)
+  for item, id in string.gmatch(holds, '((%x+):%S+ )') do
+    holder.holds = string.gsub(holder.holds, id .. ':%S+ ', item)
   end
+end
+
+-- Returns until when the holder keeps the lock taken: the end of its lease, or of its minimum hold
+-- time if that is later. So a crash does not end a minimum hold, but a revocation does.
+local function holder_end_ms(holder)
+  local min_hold_ms = holder.min_hold_ms
+  for ms in string.gmatch(holder.holds, ':m(%d+)') do min_hold_ms = math.max(min_hold_ms, ms) end
+  -- The expiry of a released holder already is the end of its minimum hold.
+  if min_hold_ms == 0 or holder.revoked or holder.holds == '' then return holder.expires_ms end
+  return math.max(holder.expires_ms, holder.granted_ms + min_hold_ms)
+end
+
+-- Returns whether the holder stays only for its minimum hold time, because it has released the lock
+-- or its lease has ended. Nobody works under such a holder.
+local function is_idle(holder, now_ms)
+  return holder.holds == '' or holder.expires_ms < now_ms
+end
+
+-- Returns whether the holder's owner must wait until the holder is gone, instead of re-entering.
+local function is_closed(holder, now_ms)
+  return holder.revoked or is_idle(holder, now_ms)
 end
 
 -- Returns when a lease that starts now ends: after lease_ms, or at the end of the holder's maximum

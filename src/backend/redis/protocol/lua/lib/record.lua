@@ -191,7 +191,9 @@ local function list_holders(record)
   local fields, live, expired = redis.call('HGETALL', record.lock), {}, {}
   for i = 1, #fields, 2 do
     local holder = parse_holder(fields[i], fields[i + 1])
-    if holder then table.insert(holder.expires_ms < record.now_ms and expired or live, holder) end
+    if holder then
+      table.insert(holder_end_ms(holder) < record.now_ms and expired or live, holder)
+    end
   end
   return live, expired
 end
@@ -208,9 +210,9 @@ end
 -- expiry or the re-entry count has changed. Any other change converts it to the group form. Returns
 -- the server's error, if any.
 local function save_holder(record, holder)
-  -- The pattern matches if the list of holds has just one item, the hold that is already stored.
+  -- The pattern matches if the only hold is the one that is stored, and has no minimum hold time.
   if not (record.plain and not holder.revoked and holder.lease_ms == holder.plain_lease_ms and
-          string.find(holder.holds, '^' .. holder.plain_id .. '%S+ $')) then
+          string.find(holder.holds, '^' .. holder.plain_id .. ':%d:%d+ $')) then
     -- The expiry of a plain record was computed as TIME + PTTL. If the server stalled between those
     -- two commands, it is too early, and storing it would shorten the lease. So compute it again
     -- from a later time. One millisecond of difference is only rounding.

@@ -141,7 +141,7 @@ end
 local function is_lossless_reclaim(stale_holders, own_holder, holds, expires_ms)
   for _, holder in ipairs(stale_holders) do
     if holder ~= own_holder or holder.expires_ms > expires_ms then return false end
-    for id in string.gmatch(holder.holds, '(%x+):%d:') do
+    for id in string.gmatch(holder.holds, '(%x+):%S+ ') do
       if not string.find(holds, id, 1, true) then return false end
     end
   end
