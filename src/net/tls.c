@@ -19,11 +19,13 @@
 #include "platform/platform.h"
 #include "platform/trust_store.h"
 
+#define PRELOAD_FRESH_MS 1000
+
 struct tls {
     SSL *ssl;
-    SSL_CTX *ctx;
     BIO_METHOD *method;
     bool ready;
+    bool has_old_files; /* the certificate files were unusable, so the cache took their place */
     /* Application data has arrived, so OpenSSL has processed the messages that follow the
      * handshake. From then on, reads and writes need no global OpenSSL state, and skip
      * pawli_openssl_enter(). Locks can therefore still be released during exit(), after OpenSSL has
@@ -69,7 +71,6 @@ static void tls_done(struct pawli_stream *stream)
 
     if (pawli_openssl_enter()) {
         SSL_free(tls->ssl);
-        SSL_CTX_free(tls->ctx);
         BIO_meth_free(tls->method);
         pawli_openssl_leave();
     }
@@ -94,17 +95,22 @@ static const char *openssl_error_text(char text[PAWLI_ERROR_TEXT_LEN])
     return reason != NULL ? reason : "unknown reason";
 }
 
-/* Reports that a certificate or key file could not be loaded. A wrong path gives PAWL_EADDRESS,
- * which is not retried. Other causes, such as a lack of file descriptors, may be temporary and give
- * PAWL_ETLS. */
+/* Reports that a certificate or key file could not be loaded. A wrong path or wrong contents give
+ * PAWL_EADDRESS, which is not retried. Other causes, such as a lack of file descriptors or memory,
+ * may be temporary and give PAWL_ETLS. */
 static int fail_file(struct pawli_stream *stream, const char *option, const char *file)
 {
-    int cause = ERR_SYSTEM_ERROR(ERR_peek_error()) ? ERR_GET_REASON(ERR_peek_error()) : 0;
+    unsigned long err = ERR_peek_error();
+    bool is_system = ERR_SYSTEM_ERROR(err);
+    bool has_bad_contents = !is_system && err != 0 && !ERR_FATAL_ERROR(err);
     char text[PAWLI_ERROR_TEXT_LEN];
 
-    snprintf(stream->reason, sizeof stream->reason, "%s=%.120s: %s", option, file,
-             openssl_error_text(text));
-    return pawli_error_is_bad_path(cause) ? PAWL_EADDRESS : PAWL_ETLS;
+    snprintf(stream->reason, sizeof stream->reason, "%s=%.120s: %s%s", option, file,
+             openssl_error_text(text),
+             has_bad_contents ? " (expected PEM text, not DER, PFX or UTF-16)" : "");
+    return has_bad_contents || (is_system && pawli_error_is_bad_path(ERR_GET_REASON(err)))
+               ? PAWL_EADDRESS
+               : PAWL_ETLS;
 }
 
 /* Refuses to decrypt a private key. OpenSSL's default callback would prompt for the passphrase on
@@ -129,10 +135,11 @@ static int load_key(struct pawli_stream *stream, SSL_CTX *ctx, const char *key)
     SSL_CTX_set_default_passwd_cb_userdata(ctx, NULL);
     if (rc == 1)
         return 0;
-    if (!encrypted)
+    if (!encrypted && ERR_GET_LIB(ERR_peek_error()) != ERR_LIB_X509)
         return fail_file(stream, "key_file", key);
-    snprintf(stream->reason, sizeof stream->reason,
-             "key_file=%.120s: keys with a passphrase are not supported", key);
+    snprintf(stream->reason, sizeof stream->reason, "key_file=%.120s: %s", key,
+             encrypted ? "keys with a passphrase are not supported"
+                       : "the key does not belong to the certificate in cert_file");
     return PAWL_EADDRESS;
 }
 
@@ -143,9 +150,9 @@ static int load_files(struct pawli_stream *stream, SSL_CTX *ctx,
         if (SSL_CTX_load_verify_file(ctx, config->ca_file) != 1)
             return fail_file(stream, "ca_file", config->ca_file);
     } else if (!config->insecure) {
-        if (pawli_trust_store_load(config->roots) < 0)
+        if (pawli_trust_store_load(&config->cache->roots) < 0)
             return PAWL_ENOMEM;
-        pawli_trust_store_attach(config->roots, ctx);
+        pawli_trust_store_attach(&config->cache->roots, ctx);
         ERR_clear_error(); /* ignore unreadable system certificates */
     }
     if (config->cert_file == NULL)
@@ -153,6 +160,26 @@ static int load_files(struct pawli_stream *stream, SSL_CTX *ctx,
     if (SSL_CTX_use_certificate_chain_file(ctx, config->cert_file) != 1)
         return fail_file(stream, "cert_file", config->cert_file);
     return load_key(stream, ctx, config->key_file);
+}
+
+/* Loads the files into a new context, which replaces the cached one only on success. */
+static int load_context(struct pawli_stream *stream, const struct pawli_tls_config *config)
+{
+    SSL_CTX *ctx = SSL_CTX_new(TLS_client_method());
+    int rc = PAWL_ENOMEM;
+
+    if (ctx != NULL && SSL_CTX_set_min_proto_version(ctx, TLS1_2_VERSION) == 1)
+        rc = load_files(stream, ctx, config);
+    if (rc < 0) {
+        SSL_CTX_free(ctx);
+        return rc;
+    }
+    /* Allow a write to be retried from another address, because the output buffer may be
+     * reallocated in between. */
+    SSL_CTX_set_mode(ctx, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
+    SSL_CTX_free(config->cache->ctx);
+    config->cache->ctx = ctx;
+    return 0;
 }
 
 /* Prepares a host name for certificate verification. Strips a trailing dot, which certificates
@@ -213,12 +240,15 @@ static int set_bio(struct pawli_stream *stream, struct tls *tls)
 static int fail_ssl(struct pawli_stream *stream, int kind)
 {
     struct tls *tls = stream->tls;
+    const char *old_files =
+        tls->has_old_files ? " (the certificate files are unusable now, so older ones were used)"
+                           : "";
     char text[PAWLI_ERROR_TEXT_LEN];
 
     if (SSL_get_verify_mode(tls->ssl) != SSL_VERIFY_NONE &&
         SSL_get_verify_result(tls->ssl) != X509_V_OK) {
-        snprintf(stream->reason, sizeof stream->reason, "the server's certificate is refused: %s",
-                 X509_verify_cert_error_string(SSL_get_verify_result(tls->ssl)));
+        snprintf(stream->reason, sizeof stream->reason, "the server's certificate is refused: %s%s",
+                 X509_verify_cert_error_string(SSL_get_verify_result(tls->ssl)), old_files);
         return PAWL_EADDRESS;
     }
     if (kind == SSL_ERROR_SSL) {
@@ -232,7 +262,8 @@ static int fail_ssl(struct pawli_stream *stream, int kind)
         snprintf(stream->reason, sizeof stream->reason, "%s%s%s",
                  tls->ready ? "TLS: " : "TLS handshake: ", why,
                  plain ? " (if the port does not use TLS, use a non-TLS scheme such as redis://)"
-                       : "");
+                 : refuses_client ? old_files
+                                  : "");
         return plain || refuses_client ? PAWL_EADDRESS : PAWL_ETLS;
     }
     snprintf(stream->reason, sizeof stream->reason, "%s",
@@ -327,18 +358,15 @@ static const struct pawli_stream_ops tls_ops = {
 static int make_ssl(struct pawli_stream *stream, struct tls *tls,
                     const struct pawli_tls_config *config)
 {
-    int rc;
+    struct pawli_tls_cache *cache = config->cache;
+    int rc = pawli_boot_ns() < cache->fresh_until_ns ? 0 : load_context(stream, config);
 
-    tls->ctx = SSL_CTX_new(TLS_client_method());
-    if (tls->ctx == NULL || SSL_CTX_set_min_proto_version(tls->ctx, TLS1_2_VERSION) != 1)
-        return PAWL_ENOMEM;
-    /* Allow a write to be retried from another address, because the output buffer may be
-     * reallocated in between. */
-    SSL_CTX_set_mode(tls->ctx, SSL_MODE_ENABLE_PARTIAL_WRITE | SSL_MODE_ACCEPT_MOVING_WRITE_BUFFER);
-    rc = load_files(stream, tls->ctx, config);
-    if (rc < 0)
+    cache->fresh_until_ns = 0;
+    if (cache->ctx == NULL)
         return rc;
-    tls->ssl = SSL_new(tls->ctx);
+    tls->has_old_files = rc < 0;
+    stream->reason[0] = '\0';
+    tls->ssl = SSL_new(cache->ctx);
     if (tls->ssl == NULL)
         return PAWL_ENOMEM;
     if (config->http2 && SSL_set_alpn_protos(tls->ssl, (const unsigned char *)"\2h2", 3) != 0)
@@ -369,19 +397,24 @@ int pawli_tls_start(struct pawli_stream *stream, const struct pawli_tls_config *
     return rc;
 }
 
-void pawli_tls_load_roots(struct pawli_trust_store *roots)
+void pawli_tls_preload(const struct pawli_tls_config *config)
 {
+    struct pawli_stream unused; /* receives the reason of an error */
+
     if (!pawli_openssl_enter())
         return;
-    (void)pawli_trust_store_load(roots);
+    if (load_context(&unused, config) == 0)
+        config->cache->fresh_until_ns = pawli_after_ns(PRELOAD_FRESH_MS);
     ERR_clear_error();
     pawli_openssl_leave();
 }
 
-void pawli_tls_free_roots(struct pawli_trust_store *roots)
+void pawli_tls_cache_clear(struct pawli_tls_cache *cache)
 {
-    if (roots->store == NULL || !pawli_openssl_enter())
+    if ((cache->ctx == NULL && cache->roots.store == NULL) || !pawli_openssl_enter())
         return;
-    pawli_trust_store_clear(roots);
+    SSL_CTX_free(cache->ctx);
+    cache->ctx = NULL;
+    pawli_trust_store_clear(&cache->roots);
     pawli_openssl_leave();
 }

@@ -19,7 +19,10 @@
 
 static void a_missing_file_leaves_no_error_behind(void **state)
 {
-    const struct pawli_tls_config config = { .server_name = "localhost", .ca_file = "/none" };
+    static struct pawli_tls_cache cache;
+    const struct pawli_tls_config config = { .cache = &cache,
+                                             .server_name = "localhost",
+                                             .ca_file = "/none" };
     struct pawli_stream stream;
 
     (void)state;
@@ -32,7 +35,10 @@ static void a_missing_file_leaves_no_error_behind(void **state)
 
 static void a_failed_handshake_leaves_no_error_behind(void **state)
 {
-    const struct pawli_tls_config config = { .server_name = "localhost", .insecure = true };
+    static struct pawli_tls_cache cache;
+    const struct pawli_tls_config config = { .cache = &cache,
+                                             .server_name = "localhost",
+                                             .insecure = true };
     const char plain[] = "-ERR unknown command\r\n";
     struct pawli_stream stream;
     int pair[2];
@@ -147,7 +153,10 @@ static void enter_fails_after_cleanup_timed_out(void **state)
 /* Simulates exit(). The stream stays open because it cannot be freed after cleanup. */
 static void tls_calls_fail_after_openssl_cleanup(void **state)
 {
-    const struct pawli_tls_config config = { .server_name = "localhost", .insecure = true };
+    static struct pawli_tls_cache cache;
+    const struct pawli_tls_config config = { .cache = &cache,
+                                             .server_name = "localhost",
+                                             .insecure = true };
     static struct pawli_stream open;
     struct pawli_stream late;
     char byte;

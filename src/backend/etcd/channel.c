@@ -475,14 +475,13 @@ int pawli_channel_open(struct pawli_etcd *etcd, const struct pawli_url *url)
     pawli_stream_init(&etcd->stream);
     etcd->ordered.status = PAWLI_CONNECTING;
     etcd->watch.ready = on_socket_ready;
-    etcd->tls = pawli_tls_config_of(opts, &etcd->roots);
+    etcd->tls = pawli_tls_config_of(opts, &etcd->tls_cache);
     etcd->tls.http2 = true;
     etcd->credentials = etcd->ordered.env->credentials;
     if (etcd->credentials->password != NULL && etcd->credentials->username == NULL)
         return pawli_url_error("etcd needs a user name with the password");
-    /* Loading the system's root certificates is slow, so do it here and not on the event loop. */
-    if (url->tls && opts->ca_file == NULL && !etcd->tls.insecure)
-        pawli_tls_load_roots(&etcd->roots);
+    if (url->tls)
+        pawli_tls_preload(&etcd->tls);
     etcd->timer.fire = on_timer;
     etcd->hosts = (struct pawli_hosts){
         .dialed = on_dialed, .failed = on_all_failed, .log = env->log, .log_arg = env->arg
@@ -510,5 +509,5 @@ void pawli_channel_close(struct pawli_etcd *etcd)
     pawli_stream_close(&etcd->stream, false);
     pawli_loop_timer_clear(etcd->ordered.env->loop, &etcd->timer);
     clear_token(etcd);
-    pawli_tls_free_roots(&etcd->roots);
+    pawli_tls_cache_clear(&etcd->tls_cache);
 }

@@ -26,7 +26,6 @@
 #include "net/loop.h"
 #include "net/stream.h"
 #include "net/tls.h"
-#include "platform/trust_store.h"
 #include "util/list.h"
 #include "util/random.h"
 #include "util/timers.h"
@@ -71,7 +70,7 @@ struct pawli_etcd {
     /* The connection, managed by channel.c. */
     struct pawli_credentials *credentials;
     struct pawli_tls_config tls;
-    struct pawli_trust_store roots;
+    struct pawli_tls_cache tls_cache;
     struct pawli_hosts hosts;
 
     enum {

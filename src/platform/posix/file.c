@@ -23,7 +23,8 @@ int pawli_last_error(void)
 
 bool pawli_error_is_bad_path(int error)
 {
-    return error == ENOENT || error == EACCES;
+    return error == ENOENT || error == EACCES || error == ENOTDIR || error == EISDIR ||
+           error == ELOOP || error == ENAMETOOLONG;
 }
 
 bool pawli_error_is_reset(int error)

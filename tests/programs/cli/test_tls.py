@@ -2,9 +2,14 @@
 
 import os
 import socket
+import ssl
 import subprocess
+from pathlib import Path
+
+import pytest
 
 from clitest import (
+    DENIED,
     PAWL,
     UNREACHABLE,
     USAGE,
@@ -133,6 +138,46 @@ def test_certificate_from_a_pipe_survives_a_reconnect(top):
             await_true(lambda: held(redis), "the lock")
             redis("CLIENT", "KILL", "TYPE", "normal")
             await_renewals(redis, 2)
+
+
+def test_unusable_certificate_file_ends_the_wait_at_once(top):
+    cert, other = certificate(top, "localhost"), certificate(top, "other")
+    pem, saved = Path(cert + ".crt").read_text(encoding="ascii"), Path(top, "saved")
+    good = {"--ca-file": cert + ".crt", "--cert-file": cert + ".crt", "--key-file": cert + ".key"}
+    with TlsRedis(cert) as redis:
+
+        def run(option, path, code):
+            words = [f"{name}={value}" for name, value in {**good, option: path}.items()]
+            url = f"rediss://localhost:{redis.tls_port}"
+            return pawl(url, "run", *words, "k", "--", "true", code=code, seconds=20).err
+
+        for data in (ssl.PEM_cert_to_DER_cert(pem), pem.encode("utf-16"), b"", pem[:300].encode()):
+            saved.write_bytes(data)
+            for option in good:
+                assert "expected PEM" in run(option, saved, DENIED)
+        for path in (top, saved / "below"):
+            assert f"ca_file={path}" in run("--ca-file", path, DENIED)
+        assert "does not belong" in run("--key-file", other + ".key", DENIED)
+        saved.write_bytes(pem.replace("\n", "\r\n").encode("utf-8-sig"))
+        run("--ca-file", saved, 0)
+
+
+@pytest.mark.parametrize(
+    "damage", [Path.unlink, lambda path: path.write_text("")], ids=["gone", "empty"]
+)
+def test_lock_survives_a_reconnect_after_its_files_became_unusable(top, damage):
+    """A daemon that has dropped its privileges cannot read them either."""
+    cert = certificate(top, "localhost")
+    files = [f"--ca-file={cert}.crt", f"--cert-file={cert}.crt", f"--key-file={cert}.key"]
+    with TlsRedis(cert) as redis:
+        redis("CONFIG", "SET", "tls-auth-clients", "yes")
+        url = f"rediss://localhost:{redis.tls_port}"
+        with started(url, "run", "--lease", "3s", *files, "k", "--", "sleep", "60"):
+            await_true(lambda: held(redis), "the lock")
+            damage(Path(cert + ".crt"))
+            damage(Path(cert + ".key"))
+            redis("CLIENT", "KILL", "TYPE", "normal")
+            await_renewals(redis, 3)
 
 
 def test_handshake_timeout_is_reported():

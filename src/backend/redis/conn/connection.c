@@ -39,16 +39,14 @@ void pawli_conn_config_init(struct pawli_conn_config *config)
 {
     const struct pawl_client_options *opts = config->opts;
 
-    config->tls = pawli_tls_config_of(opts, &config->roots);
-    /* Loading the CA certificates takes tens of milliseconds. Do it here, so that it does not block
-     * the event loop during the first connect. */
-    if (config->use_tls && opts->ca_file == NULL && !config->tls.insecure)
-        pawli_tls_load_roots(&config->roots);
+    config->tls = pawli_tls_config_of(opts, &config->tls_cache);
+    if (config->use_tls)
+        pawli_tls_preload(&config->tls);
 }
 
 void pawli_conn_config_destroy(struct pawli_conn_config *config)
 {
-    pawli_tls_free_roots(&config->roots);
+    pawli_tls_cache_clear(&config->tls_cache);
 }
 
 /* ---- Messages ---- */

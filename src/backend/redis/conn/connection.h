@@ -25,7 +25,6 @@
 #include "net/loop.h"
 #include "net/stream.h"
 #include "net/tls.h"
-#include "platform/trust_store.h"
 #include "util/buf.h"
 #include "util/timers.h"
 
@@ -50,7 +49,7 @@ struct pawli_conn_config {
     void *log_arg;
 
     struct pawli_tls_config tls;
-    struct pawli_trust_store roots;
+    struct pawli_tls_cache tls_cache;
     bool is_sentinel; /* the primary is chosen by Redis Sentinel */
     /* The servers form a Redis Cluster. The topology sets this for all nodes at once, so it is
      * valid even for a node that has not connected yet. */
