@@ -303,8 +303,9 @@ struct pawl_client_options {
     /* The client's name, by which operators can recognize its connections on the server. Up to 32
      * bytes of printable ASCII, no spaces. Default: the name of the program. */
     const char *name;
-    /* Prepended to every lock name. Up to 256 bytes without braces or control characters, not
-     * starting with "pawl:" or "~". Clients that share locks must use the same prefix. */
+    /* Prepended to every lock name. Up to 256 bytes of UTF-8, not starting with "pawl:" or "~".
+     * It must not have braces, invisible or look-alike characters, or quotes or spaces around it.
+     * Clients that share locks must use the same prefix. */
     const char *prefix;
 
     const char *username; /* "" counts as not set. */

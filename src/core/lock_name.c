@@ -3,6 +3,7 @@
 
 #include <stdatomic.h>
 #include <stdbool.h>
+#include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -11,6 +12,7 @@
 #include "core/result.h"
 #include "platform/libc.h"
 #include "util/map.h"
+#include "util/utf8.h"
 
 #define RESERVED_LEN (sizeof PAWLI_RESERVED - 1)
 
@@ -74,10 +76,13 @@ bool pawli_name_equal(const struct pawli_name *a, const struct pawli_name *b)
 
 /* Validates a client's prefix. Some backends give braces and a leading '~' a special meaning. These
  * characters are rejected on every store, so that a prefix stays valid if the application moves to
- * another store. */
+ * another store. A prefix that only looks like another one is rejected too, because clients with
+ * these two prefixes would not exclude each other. */
 int pawli_prefix_check(const char *prefix)
 {
     size_t len = strlen(prefix);
+    const char *flaw = pawli_utf8_describe_flaw(prefix);
+    uint32_t lookalike = pawli_utf8_find_lookalike(prefix);
 
     if (len > PAWLI_PREFIX_MAX)
         return pawli_fail(PAWL_EINVAL, "prefix of %zu bytes: must have at most %d", len,
@@ -91,5 +96,12 @@ int pawli_prefix_check(const char *prefix)
     if (strncmp(prefix, PAWLI_RESERVED, RESERVED_LEN) == 0 || prefix[0] == '~')
         return pawli_fail(PAWL_EINVAL,
                           "prefix: must not begin with \"" PAWLI_RESERVED "\" or \"~\"");
+    if (flaw != NULL)
+        return pawli_fail(PAWL_EINVAL, "the prefix %s, so it would select other locks", flaw);
+    if (lookalike != 0)
+        return pawli_fail(PAWL_EINVAL,
+                          "the prefix contains U+%04X, which only looks like the usual character, "
+                          "so it would select other locks",
+                          (unsigned)lookalike);
     return 0;
 }

@@ -97,6 +97,37 @@ def test_large_wrong_file_is_refused_without_reading_all_of_it(tmp_path: Path) -
 
 
 @pytest.mark.parametrize(
+    "prefix, cause",
+    [
+        ("shop:\u00a0", "invisible"),
+        ("商店\u200b:", "invisible"),
+        ("shop: ", "space"),
+        ('"shop:"', "quotes"),
+        ("“商店:”", "quotes"),
+        ("shop：", "U+FF1A"),
+        ("my\u2013shop:", "U+2013"),
+        ("sh\u043ep:", "U+043E"),
+    ],
+)
+def test_lookalike_prefix_is_refused_from_every_source(prefix: str, cause: str) -> None:
+    encoded = "".join(f"%{byte:02X}" for byte in prefix.encode())
+    for done in (
+        pawl(DEAD, "ls", "--prefix", prefix),
+        pawl(None, "ls", env=environment(DEAD, PAWL_PREFIX=prefix)),
+        pawl(f"{DEAD}?prefix={encoded}", "ls"),
+    ):
+        assert done.code == USAGE and "the prefix" in done.err and cause in done.err, done
+
+
+@pytest.mark.parametrize(
+    "prefix", ["商店:", "商店（一）：", "shop：订单:", "оса:", "café:", "a b:"]
+)
+def test_prefix_may_be_in_any_language(redis: Redis, prefix: str) -> None:
+    pawl(redis, "acquire", "--lease", "30s", "--prefix", prefix, "k", code=0)
+    assert redis("EXISTS", prefix + "k") == 1
+
+
+@pytest.mark.parametrize(
     "address, cause",
     [
         ('"redis://:S3cret@127.0.0.1:1"', "quotes"),
