@@ -187,6 +187,9 @@ int pawl_is_lost(int result);
  */
 const char *pawl_error_detail(void);
 
+/* The detail of PAWL_EBUSY for an ordinary holder. Any other text names an unusual cause. */
+#define PAWL_BUSY_DETAIL "it was not released in time; retry later, or allow a longer wait"
+
 /* ==== Limits ==== */
 
 #define PAWL_NAME_MAX 512       /* Maximum bytes in a lock name, including the prefix. */

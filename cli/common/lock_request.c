@@ -328,7 +328,7 @@ static bool doubts_competitor(const struct lock_request *request)
  * without a majority. Returns true if the inspection has started. */
 static bool explain_busy(struct lock_request *request)
 {
-    bool has_detail = strcmp(pawl_error_detail(), pawl_strerror(PAWL_EBUSY)) != 0;
+    bool has_detail = strcmp(pawl_error_detail(), PAWL_BUSY_DETAIL) != 0;
 
     request->busy_reason = has_detail ? format_text("%s", pawl_error_detail()) : NULL;
     if (!has_detail && !doubts_competitor(request))

@@ -289,6 +289,8 @@ int pawli_operation_result(const struct pawli_operation *op)
 
     if (op->result >= 0)
         return pawli_status(op->result);
+    if (op->result == PAWL_EBUSY && op->detail == NULL)
+        return pawli_fail_text(PAWL_EBUSY, PAWL_BUSY_DETAIL);
     detail = op->detail != NULL ? op->detail : pawl_strerror(op->result);
     flaw = op->result == PAWL_EAUTH ? atomic_load(&op->client->credentials.flaw) : NULL;
     return flaw != NULL ? pawli_fail(op->result, "the password %s; %s", flaw, detail)

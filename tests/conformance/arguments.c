@@ -111,7 +111,9 @@ TEST(invalid_owners_are_refused)
     do {                                                                                           \
         EXPECT(try_name(client_a, ""), PAWL_ENAME);                                                \
         EXPECT(call, expected);                                                                    \
-        assert_string_equal(pawl_error_detail(), pawl_strerror(expected));                         \
+        assert_string_equal(pawl_error_detail(), (expected) == PAWL_EBUSY                          \
+                                                     ? PAWL_BUSY_DETAIL                            \
+                                                     : pawl_strerror(expected));                   \
     } while (0)
 
 /* Otherwise a program would print "Another owner holds the lock (connection refused)". */

@@ -85,7 +85,7 @@ def _set_details(
 ) -> None:
     message = message or native.strerror(result).decode()
     parts = [describe(names)] if names else []
-    parts += [message] if detail in ("", message) else [message, detail]
+    parts += [message] if detail in ("", message, native.BUSY_DETAIL) else [message, detail]
     error.args = (": ".join(parts),)
     error.names, error.code = names, native.result_name(result).decode()
 

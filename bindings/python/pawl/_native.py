@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any, NoReturn, TypeAlias
 
 OK, EXPIRING, EINVAL, ENAME, EFORKED, ECLOSED = 0, 2, -1, -4, -6, -7
+BUSY_DETAIL = "it was not released in time; retry later, or allow a longer wait"
 EBUSY, ENOTHELD, ENOTLOCKED, EUNCONFIRMED = -100, -102, -103, -104
 ELOST_TAKEN, ELOST_EXPIRED, ELOST_UNREACHABLE, ELOST_MAX_HOLD, ELOST_REVOKED = range(-110, -115, -1)
 CLASS_USAGE, CLASS_DENIED = 1, 4

@@ -18,6 +18,7 @@ internal static unsafe partial class Native
 
     public const int OK = 0, EXPIRING = 2, ENAME = -4, ECLOSED = -7, ENOTREADY = -22;
     public const int ENOSPACE = -24, EVERSION = -54, ENOPERM = -72;
+    internal const string BusyDetail = "it was not released in time; retry later, or allow a longer wait";
     public const int EBUSY = -100, ECANCELED = -101, ENOTHELD = -102, ENOTLOCKED = -103;
     public const int ELOST_TAKEN = -110, ELOST_EXPIRED = -111, ELOST_UNREACHABLE = -112;
     public const int ELOST_MAX_HOLD = -113, ELOST_REVOKED = -114;
