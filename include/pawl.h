@@ -253,6 +253,7 @@ enum pawl_log_kind {
     /* A lock was lost because it was held beyond max_hold_ms. Such a loss is not also logged as
      * PAWL_LOG_KIND_LOCK_LOST. */
     PAWL_LOG_KIND_MAX_HOLD_LOST,
+    PAWL_LOG_KIND_PRIVATE_FOLDER, /* A file store's folder is not shared with other containers. */
 };
 
 /* Receives one log line, without a newline and without secrets, on pawl's log thread. The line is
@@ -729,10 +730,20 @@ void pawl_lock_free(struct pawl_lock *lock);
  *                           is renewing it to find out, so check again soon. pawl_error_detail()
  *                           has the reason.
  * @retval PAWL_ENOTHELD     This handle was released.
- * @retval PAWL_ELOST_*      The lock is lost. This is final.
+ * @retval PAWL_ELOST_*      The lock is lost. This is final. If renewals have failed,
+ *                           pawl_error_detail() has the cause.
  * @note Thread-safe. Guarantee: docs/guarantees.md.
  */
 int pawl_lock_check(struct pawl_lock *lock);
+
+/**
+ * Find out why a lock is not being renewed, as after PAWL_EVENT_AT_RISK or PAWL_EVENT_LOST.
+ *
+ * @return PAWL_OK, or the error of the last renewal, whose cause is in pawl_error_detail(). A
+ *         renewal without a reply counts as failed once the lock is at risk.
+ * @note Thread-safe. Does not contact the store.
+ */
+int pawl_lock_renewal_error(struct pawl_lock *lock);
 
 /**
  * Get the time for which the lock stays held even if every further renewal fails.

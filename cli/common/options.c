@@ -519,8 +519,8 @@ static void log_line(void *arg, enum pawl_log_level level, enum pawl_log_kind ki
 {
     (void)arg;
     (void)level;
-    (void)kind;
-    print_error("%s", line);
+    if (common_options.verbose || kind == PAWL_LOG_KIND_PRIVATE_FOLDER)
+        print_error("%s", line);
 }
 
 int client_open(struct pawl_client **ret_client)
@@ -529,8 +529,11 @@ int client_open(struct pawl_client **ret_client)
 
     c.name = "pawl";
     c.flags = common_options.insecure ? PAWL_TLS_INSECURE : 0u;
-    c.log = common_options.verbose ? log_line : NULL;
-    c.log_level = PAWL_LOG_DEBUG;
+    /* A log needs a thread, and only the file store has a warning that is always printed. */
+    if (common_options.verbose || (common_options.url != NULL &&
+                                   strncasecmp(common_options.url, "file:", strlen("file:")) == 0))
+        c.log = log_line;
+    c.log_level = common_options.verbose ? PAWL_LOG_DEBUG : PAWL_LOG_WARN;
     return pawl_client_open(common_options.url, &c, ret_client);
 }
 

@@ -244,7 +244,7 @@ static void post_operation(struct pawli_operation *op, void (*deliver)(struct pa
 int pawl_lock_release(struct pawl_lock *lock)
 {
     struct pawli_operation *op;
-    int lost = 0;
+    struct pawli_lease *lost = NULL;
     int rc = check_handle(lock);
 
     if (rc < 0)
@@ -253,10 +253,11 @@ int pawl_lock_release(struct pawl_lock *lock)
     if (op == NULL)
         return pawli_status(PAWL_ENOTHELD);
     /* If the event loop is stalled, the call times out. That error must not hide a known loss. */
-    for (size_t i = 0; i < lock->n_parts && lost == 0; i++)
-        lost = atomic_load(&lock->parts[i]->lease->lost);
+    for (size_t i = 0; i < lock->n_parts && lost == NULL; i++)
+        if (atomic_load(&lock->parts[i]->lease->lost) != 0)
+            lost = lock->parts[i]->lease;
     rc = pawli_operation_run(op, pawli_after_ns(lock->client->opts.release_timeout_ms));
-    return lost != 0 ? pawli_status(lost) : rc;
+    return lost != NULL ? pawli_lease_status(lost, atomic_load(&lost->lost)) : rc;
 }
 
 int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
@@ -333,13 +334,22 @@ int pawl_lock_check(struct pawl_lock *lock)
         int state = released ? PAWL_ENOTHELD : pawli_lease_check(lock->parts[i]->lease);
 
         if (pawl_is_lost(state))
-            return pawli_status(state);
+            return pawli_lease_status(lock->parts[i]->lease, state);
         if (state != 0 && rc != PAWL_EUNCONFIRMED)
             rc = state;
     }
     /* For PAWL_EUNCONFIRMED, keep the more specific error detail that pawli_lease_check() has
      * set. */
     return rc == PAWL_EUNCONFIRMED ? rc : pawli_status(rc);
+}
+
+int pawl_lock_renewal_error(struct pawl_lock *lock)
+{
+    int rc = check_handle(lock);
+
+    for (size_t i = 0; rc == 0 && i < lock->n_parts; i++)
+        rc = pawli_lease_renewal_error(lock->parts[i]->lease);
+    return rc;
 }
 
 static int64_t clamp_to_ms(int64_t duration_ns)

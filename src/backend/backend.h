@@ -76,6 +76,8 @@ struct pawli_store_env {
      * the store's clock has moved forward, or 0. */
     void (*revalidate)(void *arg, const char *doubt, int64_t clock_step_ms);
     void (*log)(void *arg, enum pawl_log_level level, const char *line);
+    /* Logs a warning of the kind PAWL_LOG_KIND_PRIVATE_FOLDER. */
+    void (*log_private_folder)(void *arg, const char *line);
     void *arg;
 };
 

@@ -193,6 +193,13 @@ static void on_store_log(void *arg, enum pawl_log_level level, const char *line)
     pawli_log(&client->logger, level, PAWL_LOG_KIND_STORE, "%s", line);
 }
 
+static void on_private_folder(void *arg, const char *line)
+{
+    struct pawl_client *client = arg;
+
+    pawli_log(&client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_PRIVATE_FOLDER, "%s", line);
+}
+
 static void on_credentials_log(void *arg, enum pawl_log_level level, const char *line)
 {
     struct pawl_client *client = arg;
@@ -274,6 +281,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
                                             .login_progress = on_login_progress,
                                             .revalidate = on_store_revalidate,
                                             .log = on_store_log,
+                                            .log_private_folder = on_private_folder,
                                             .arg = client };
     rc = pawli_credentials_init(&client->credentials, &client->opts);
     if (rc == 0)

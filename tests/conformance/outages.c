@@ -194,6 +194,7 @@ TEST(outage_shorter_than_the_lease_puts_the_lock_at_risk_and_keeps_it)
     resume_store();
     EVENTUALLY(TIMEOUT_MS, events_count(&events, PAWL_EVENT_RECOVERED) == 1);
     EXPECT(pawl_lock_check(lock), PAWL_OK);
+    EXPECT(pawl_lock_renewal_error(lock), PAWL_OK);
     pawl_lock_free(lock);
     assert_string_equal(events.order, "RC");
 }
@@ -210,6 +211,9 @@ TEST(outage_longer_than_the_lease_loses_the_lock_but_not_the_owners_next_one)
     expect_loss(lock, &events, PAWL_ELOST_UNREACHABLE);
     assert_string_equal(events.order, "RL");
     assert_int_equal(stats_of(client_a).lost_unreachable, 1);
+    assert_true(pawl_lock_renewal_error(lock) < 0);
+    EXPECT(pawl_lock_check(lock), PAWL_ELOST_UNREACHABLE);
+    assert_string_not_equal(pawl_error_detail(), pawl_strerror(PAWL_ELOST_UNREACHABLE));
     EXPECT(release(lock), PAWL_ELOST_UNREACHABLE);
     resume_store();
 

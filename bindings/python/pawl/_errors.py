@@ -90,7 +90,7 @@ def _set_details(
     error.names, error.code = names, native.result_name(result).decode()
 
 
-def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0) -> LockLost:
+def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0, cause: str = "") -> LockLost:
     """Create the LockLost exception for a libpawl result, which must be a key of LOSS_REASONS."""
     error = LockLost()
     error.reason = LOSS_REASONS[result]
@@ -100,7 +100,7 @@ def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0) -> LockLost:
             f"held for longer than its maximum hold time of {max_hold_ms / 1000:.10g} s; "
             f"{MAX_HOLD_ADVICE}"
         )
-    _set_details(error, result, names, message=message)
+    _set_details(error, result, names, cause, message)
     return error
 
 

@@ -444,7 +444,13 @@ class Hold:
     # ---- Loss ----
 
     def _loss(self, result: int) -> LockLost:
-        return loss(result, self.names, native.lock_max_hold_ms(self._pointer))
+        cause = ""
+        if (
+            result in (native.ELOST_UNREACHABLE, native.ELOST_EXPIRED)
+            and native.lock_check(self._pointer) == result
+        ):
+            cause = native.error_detail().decode(errors="replace")
+        return loss(result, self.names, native.lock_max_hold_ms(self._pointer), cause)
 
     def _on_loss(self, result: int) -> None:
         if not self._released:

@@ -106,6 +106,20 @@ static bool retry_if_locked(struct file_store *store, int *result, int64_t since
     return true;
 }
 
+static void warn_if_private(struct file_store *store)
+{
+    char line[2 * PAWLI_DETAIL_LEN];
+
+    if (!store->folder.is_first_in_container)
+        return;
+    store->folder.is_first_in_container = false;
+    (void)snprintf(line, sizeof line,
+                   "%.200s is on a container's private file system, so its locks do not exclude "
+                   "other containers; to share them, mount the same volume at this path in each",
+                   store->folder.path);
+    store->ordered.env->log_private_folder(store->ordered.env->arg, line);
+}
+
 /* ---- Requests ---- */
 
 static struct pawli_item *find_item(const struct pawli_bucket *bucket,
@@ -435,6 +449,7 @@ static void run_calls(struct pawli_timer *timer)
         while (!pawli_list_empty(&batches[i]))
             run_batch(store, i, &batches[i]);
     pawli_ordered_set_stalled(&store->ordered, count_stalled(store));
+    warn_if_private(store);
 }
 
 /* Returns the index of the file that stores a lock. It uses the low bits of the hash, because
@@ -482,6 +497,7 @@ static void join_folder(struct pawli_timer *timer)
     struct file_store *store = PAWLI_CONTAINER(timer, struct file_store, join_timer);
     int rc = pawli_folder_check(&store->folder);
 
+    warn_if_private(store);
     if (retry_if_locked(store, &rc, store->started_ns, false, timer))
         return;
     if (rc < 0)
@@ -571,6 +587,7 @@ static void attempt_job(struct pawli_timer *timer)
     struct admin_job *job = PAWLI_CONTAINER(timer, struct admin_job, timer);
     int rc = job->attempt(job, &job->store->folder);
 
+    warn_if_private(job->store);
     if (!retry_if_locked(job->store, &rc, job->started_ns, false, timer))
         job->job.finish(&job->job, rc, rc < 0 ? job->store->folder.detail : NULL);
 }

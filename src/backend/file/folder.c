@@ -273,6 +273,23 @@ static int discard_earlier_boot(struct pawli_folder *folder, struct locked_state
     return write_state(folder, locked);
 }
 
+/* Records this container as the user of a private folder. An image can contain a folder that was
+ * used during its build, so the files alone do not show that this container has used it. */
+static void record_container(struct pawli_folder *folder)
+{
+    const int64_t offset = PAWLI_N_BUCKETS * sizeof(int64_t);
+    struct pawli_process process;
+    char host[sizeof process.host];
+    size_t len = 0;
+
+    pawli_process_identify(&process);
+    if (pawli_file_read(folder->clients, offset, host, sizeof host, &len) == 0 &&
+        len == sizeof host && strncmp(host, process.host, sizeof host) == 0)
+        return;
+    (void)pawli_file_write(folder->clients, offset, process.host, sizeof host);
+    folder->is_first_in_container = true;
+}
+
 /* Takes this client's shared lock on pawl-clients. If the boot id has changed, it first discards
  * the old locks, but only if no other client has that file locked. Some containers have a boot id
  * of their own, and must not discard the locks of running processes. No file lock survives a
@@ -297,6 +314,8 @@ static int register_client(struct pawli_folder *folder, struct locked_state *loc
     }
     pawli_file_close(&folder->clients);
     folder->clients = clients;
+    if (folder->is_private)
+        record_container(folder);
     return 0;
 }
 
@@ -378,7 +397,6 @@ static int lock_state(struct pawli_folder *folder, struct locked_state *ret_lock
     if (rc == PAWLI_FILE_MISSING) {
         memcpy(state->boot_id, folder->boot.id, sizeof state->boot_id);
         rc = write_state(folder, ret_locked);
-        folder->is_new = rc == 0;
     }
     if (rc < 0)
         return rc;

@@ -6,7 +6,8 @@
  * - pawl-state has the id of the boot in which the buckets were written, and the bounds of the
  *   revisions, which serve as fencing tokens. It is the only file that is flushed to disk.
  * - Every open client has a shared file lock on pawl-clients. For each bucket, that file can have a
- *   time until which a holder asks the other clients to leave the bucket alone.
+ *   time until which a holder asks the other clients to leave the bucket alone. In a private folder
+ *   the container's host name follows.
  * - pawl-waiter-0, pawl-waiter-1 and so on show which waiters are alive. From its first wait on, a
  *   client keeps the first free one locked, so their number follows that of the running clients.
  * - pawl-new is the temporary name of a bucket that is being created.
@@ -41,8 +42,9 @@ struct pawli_folder {
     /* The folder is on a container's own file system, so other containers do not see its locks.
      * Valid after pawli_folder_check() has succeeded. */
     bool is_private;
-    /* Becomes true when this client is the first to use the folder. The caller may reset it. */
-    bool is_new;
+    /* Becomes true if the folder is private, and this client is the first of its container to use
+     * it. The caller may reset it. */
+    bool is_first_in_container;
 
     /* Private to folder.c. */
     /* The file pawl-clients, with this client's shared lock. PAWLI_NO_FILE until

@@ -434,12 +434,30 @@ def test_doctor_warns_of_a_temporary_folder(store):
     assert "may be cleaned automatically" in report
 
 
-def test_doctor_warns_of_a_containers_private_file_system(store):
+def container_with_private_folder(store):
+    """A command prefix for a process that has the store's folder on an overlay of its own."""
     script = """mount -t tmpfs tmpfs "$0" && cd "$0" && mkdir lower upper work locks &&
                 mount -t overlay -o lowerdir=lower,upperdir=upper,workdir=work overlay locks &&
                 exec "$@" """
     container = [*PRIVATE_MOUNTS, "sh", "-c", script, str(store.folder)]
     skip_unless_permitted(*container, "true")
+    return container
+
+
+def test_private_file_system_is_named_once_in_each_container(store):
+    container = container_with_private_folder(store)
+    script = """for host in build build first first; do
+                    hostname $host && "$0" run --quiet k -- true 2>&1 | wc -l
+                done"""
+    done = run(store, *container, "unshare", "--uts", "sh", "-c", script, PAWL)
+    assert done.out.split() == ["1", "0", "1", "0"], done
+    first = try_with(store, *container)
+    assert first.code == 0 and "do not exclude other containers" in first.err
+    assert try_with((store.folder / "volume").as_uri(), *container).err == ""
+
+
+def test_doctor_warns_of_a_containers_private_file_system(store):
+    container = container_with_private_folder(store)
     assert "same volume" in run(store, *container, PAWL, "doctor").out
     volume = (store.folder / "volume").as_uri()
     assert "this machine" in run(volume, *container, PAWL, "doctor").out

@@ -167,6 +167,14 @@ def test_acquire_after_chroot_fails_and_harms_no_held_lock(store: Any, program: 
     program.run("await_renewals(2)")
 
 
+def test_loss_names_why_the_renewals_failed(program: Program) -> None:
+    """Reads still succeed, so only the renewals themselves show the cause."""
+    program.run("held = client.lock('k', lease=1.5).acquire()")
+    program.run("resource.setrlimit(resource.RLIMIT_FSIZE, (1, 1))")
+    loss = program.attempt("await_loss()")
+    assert "LockLost" in loss and "File too large" in loss
+
+
 def test_renewal_and_release_need_no_reserved_token(store: Any, actor: Callable[..., Any]) -> None:
     holder = actor(store.url)
     holder.hold("a", lease=1500)

@@ -17,6 +17,16 @@ public sealed class LossTests : IDisposable
     private static LockRequest Brief(string name) => new(name) { Lease = Seconds(3) };
 
     [Fact]
+    public async Task LossNamesWhyTheRenewalsFailed()
+    {
+        using var handle = locks.Acquire(Brief("k"));
+        Assert.Equal("+OK", redis.Send("CONFIG SET min-replicas-to-write 1"));
+        Assert.True(handle.LostToken.WaitHandle.WaitOne(Long));
+        Assert.Contains("replicas", Assert.Throws<LockLostException>(handle.ThrowIfLost).Message);
+        await Eventually(() => log.Named("LockLost").Any(entry => entry.Text.Contains("replicas")));
+    }
+
+    [Fact]
     public void GrantRenewalLossAndReleaseNeedNoPoolThread()
     {
         ThreadPool.GetMaxThreads(out var workers, out var ports);

@@ -21,8 +21,8 @@ internal static partial class Log
     public static void Library(this ILogger logger, LogLevel level, LogKind kind, string line) =>
         logger.Log(level, new EventId(LibraryEventBase + (int)kind, kind.ToString()), "{Line}", line);
 
-    [LoggerMessage(2, LogLevel.Error, "Lock {LockName} with token {FencingToken} was lost: {Reason}")]
-    public static partial void LockLost(this ILogger logger, string lockName, long fencingToken, LockLossReason reason);
+    [LoggerMessage(2, LogLevel.Error, "Lock {LockName} with token {FencingToken} was lost: {Reason}, because {Cause}")]
+    public static partial void LockLost(this ILogger logger, string lockName, long fencingToken, LockLossReason reason, string cause);
 
     [LoggerMessage(3, LogLevel.Warning, "Lock {LockName} is still in use at shutdown, and is left to expire")]
     public static partial void LockLeftToExpire(this ILogger logger, string lockName);

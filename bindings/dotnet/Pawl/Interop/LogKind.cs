@@ -17,4 +17,5 @@ internal enum LogKind
     LeftToExpire,
     MaxHoldNear,
     MaxHoldLost,
+    PrivateFolder,
 }

@@ -213,6 +213,8 @@ internal static unsafe partial class Native
     [LibraryImport(Library)]
     public static partial int pawl_lock_check(LockPointer handle);
     [LibraryImport(Library)]
+    public static partial int pawl_lock_renewal_error(LockPointer handle);
+    [LibraryImport(Library)]
     public static partial long pawl_lock_token(LockPointer handle);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
     public static partial long pawl_lock_name_token(LockPointer handle, string name);
