@@ -1,3 +1,6 @@
+using System.Globalization;
+using System.Text;
+
 namespace Pawl;
 
 /// <summary>
@@ -10,7 +13,11 @@ public sealed record LockRequest
     /// 1 to 256 names of 1 to 512 UTF-8 bytes including the provider's prefix, without NUL and not starting with
     /// "pawl:". Duplicates count once.
     /// </param>
+    /// <exception cref="LockUsageException">A name has a number with a minus sign that only some cultures use.</exception>
     public LockRequest(params string[] names) => NameArray = CopyNames(names);
+
+    /// <summary>Describes names that were formatted with the given culture, whatever the current one is.</summary>
+    internal LockRequest(string[] names, CultureInfo culture) => NameArray = CopyNames(names, culture);
 
     /// <summary>
     /// The lock names, with the same limits as in the constructor. To rename a request and keep its options, write
@@ -111,14 +118,34 @@ public sealed record LockRequest
             throw new ArgumentException("A request cannot be Shared and have a Limit.", "request");
     }
 
-    private static string[] CopyNames(IReadOnlyList<string> names)
+    private static string[] CopyNames(IReadOnlyList<string> names, CultureInfo? culture = null)
     {
         ArgumentNullException.ThrowIfNull(names);
         ArgumentOutOfRangeException.ThrowIfZero(names.Count);
         string[] copy = names.Count == 1 ? [names[0]] : [.. names.Distinct()];
         ArgumentOutOfRangeException.ThrowIfGreaterThan(copy.Length, Native.NAMES_MAX, nameof(names));
         foreach (var name in copy)
+        {
             CheckName(name);
+            if (!Ascii.IsValid(name))
+                CheckMinusSign(name, culture ?? CultureInfo.CurrentCulture);
+        }
         return copy;
+    }
+
+    /// <summary>
+    /// Throws if a negative number was formatted with a minus sign other than '-', as in Swedish or Arabic. Replacing
+    /// the sign would be unsafe, because instances of an earlier deployment may hold the lock under this name.
+    /// </summary>
+    private static void CheckMinusSign(string name, CultureInfo culture)
+    {
+        if (culture.NumberFormat.NegativeSign is var sign and not "-" && name.Split(sign).Skip(1).Any(rest => rest is [>= '0' and <= '9', ..]))
+        {
+            throw new LockUsageException($"Lock name '{Printable.Escape(name)}' has the minus sign of the culture '{culture.Name}', so"
+                + " code with another culture would get another lock. Write the name as FormattableString.Invariant($\"...\").")
+            {
+                LockName = name,
+            };
+        }
     }
 }

@@ -240,7 +240,7 @@ internal sealed class EndpointLock
         return [.. names];
     }
 
-    private LockRequest CreateRequest(string[] names, string? label, TimeSpan? minHold, LockOwner? owner = null) => new(names)
+    private LockRequest CreateRequest(string[] names, string? label, TimeSpan? minHold, LockOwner? owner = null) => new(names, CultureInfo.InvariantCulture)
     {
         Shared = settings.Shared,
         Limit = settings.Limit == 0 ? null : settings.Limit,
