@@ -1,9 +1,13 @@
+using System.Net;
 using Microsoft.AspNetCore.Authorization;
 using Microsoft.AspNetCore.Authorization.Infrastructure;
+using Microsoft.AspNetCore.HostFiltering;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Routing;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Options;
+using Microsoft.Extensions.Primitives;
 using Pawl;
 using Pawl.AspNetCore;
 
@@ -17,7 +21,8 @@ public static class PawlDashboardExtensions
     /// The static page contains no lock data, and is open to everybody. To load the data, it asks for a bearer token,
     /// or leads to the application's sign-in. Outside the Development environment, requests for the data get status 403
     /// unless you call <c>RequireAuthorization</c> or <c>AllowAnonymous</c> on the result, or a parent group requires a
-    /// specific policy or role. All viewers share one scan of the store, which runs at most once a second.
+    /// specific policy or role. So do those in Development whose host is not localhost, an IP address or a name in
+    /// <c>AllowedHosts</c>. All viewers share one scan of the store, which runs at most once a second.
     /// </remarks>
     /// <param name="endpoints">The application, or a group.</param>
     /// <param name="path">The path of the page, such as <c>"/locks"</c>.</param>
@@ -61,11 +66,26 @@ public static class PawlDashboardExtensions
             http.Response.Headers.CacheControl = "no-store";
             http.Response.Headers.XContentTypeOptions = "nosniff";
             http.Response.Headers.ContentSecurityPolicy = "default-src 'self'; img-src 'self' data:; frame-ancestors 'none'";
-            return isDevelopment || HasDeliberateAccessRule(http.GetEndpoint()!.Metadata)
-                ? send(http)
-                : DashboardApi.SendProblemAsync(http, StatusCodes.Status403Forbidden, "Outside Development, call RequireAuthorization"
-                    + " with a policy for operators on the result of MapPawlDashboard, and do not map it in an anonymous group.");
+            if ((isDevelopment && HasTrustedHost(http)) || HasDeliberateAccessRule(http.GetEndpoint()!.Metadata))
+                return send(http);
+            return DashboardApi.SendProblemAsync(http, StatusCodes.Status403Forbidden, isDevelopment
+                ? "In Development, open the dashboard through localhost or an IP address, or list this host name in AllowedHosts."
+                : "Outside Development, call RequireAuthorization with a policy for operators on the result of MapPawlDashboard,"
+                    + " and do not map it in an anonymous group.");
         });
+    }
+
+    /// <summary>
+    /// Returns whether the request names localhost, an IP address or a host in <c>AllowedHosts</c>. Any other name can
+    /// belong to a website that has pointed it at this machine, which is called DNS rebinding.
+    /// </summary>
+    private static bool HasTrustedHost(HttpContext http)
+    {
+        var listed = http.RequestServices.GetRequiredService<IOptionsMonitor<HostFilteringOptions>>().CurrentValue.AllowedHosts;
+        // "*" is the default, so it says nothing about which names the developer trusts.
+        var patterns = listed.Where(name => name != "*").Concat(["localhost", "*.localhost"])
+            .Select(name => new StringSegment(new HostString(name).ToUriComponent()));
+        return IPAddress.TryParse(http.Request.Host.Host, out _) || HostString.MatchesAny(http.Request.Host.ToUriComponent(), [.. patterns]);
     }
 
     /// <summary>

@@ -62,8 +62,20 @@ public sealed class DashboardTests
         }
     }
 
-    [Theory, InlineData("*", 200), InlineData("localhost;127.0.0.1", 400)]
-    public async Task InDevelopmentOnlyAllowedHostsRefusesAForeignHost(string allowedHosts, int status)
+    [Theory]
+    [InlineData("*", "other.example", 403)]
+    [InlineData("", "other.example:5000", 403)]
+    [InlineData("*", "localhost.other.example", 403)]
+    [InlineData("*", "127.0.0.1.other.example", 403)]
+    [InlineData("*;shop.test", "other.example", 403)]
+    [InlineData("localhost;127.0.0.1", "other.example", 400)]
+    [InlineData("*", "LocalHost:5000", 200)]
+    [InlineData("*", "shop.localhost", 200)]
+    [InlineData("*", "[::1]:5000", 200)]
+    [InlineData("*", "192.0.2.7:5000", 200)]
+    [InlineData("*;shop.test", "shop.test:5000", 200)]
+    [InlineData("127.0.0.1;*.shop.test", "api.shop.test", 200)]
+    public async Task InDevelopmentOnlyATrustedHostHeaderGetsData(string allowedHosts, string hostHeader, int status)
     {
         await using var app = await WebApp.StartAsync(services => services.AddPawl(NewMemoryUrl()), host =>
         {
@@ -71,8 +83,8 @@ public sealed class DashboardTests
             host.MapPawlDashboard("/locks");
         }, environment: "Development");
         Assert.Equal(200, (int)(await app.Client.GetAsync("/locks/api/locks")).StatusCode);
-        app.Client.DefaultRequestHeaders.Host = "attacker.example";
-        foreach (var path in new[] { "/", "/api/locks", "/api/doctor" })
+        app.Client.DefaultRequestHeaders.Host = hostHeader;
+        foreach (var path in new[] { "/api/locks", "/api/doctor" })
             Assert.Equal(status, (int)(await app.Client.GetAsync($"/locks{path}")).StatusCode);
     }
 
