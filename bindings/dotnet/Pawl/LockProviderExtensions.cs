@@ -5,8 +5,9 @@ public static class LockProviderExtensions
 {
     /// <summary>Acquires a lock, runs the work, and releases the lock.</summary>
     /// <remarks>
-    /// <b>Commit inside the work.</b> The lock is released when the work returns. If the caller or a unit of work
-    /// commits after that, the next holder can read old data. Use <see cref="IScopedLocks"/> in that case.
+    /// <b>Commit inside the work.</b> The lock is released when the work returns, or when a surrounding
+    /// <c>TransactionScope</c> ends. If the caller or a unit of work commits after that, the next holder can read old
+    /// data. Use <see cref="IScopedLocks"/> in that case.
     /// </remarks>
     /// <param name="locks">The provider.</param>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>
@@ -24,17 +25,19 @@ public static class LockProviderExtensions
     /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
     /// <exception cref="ArgumentException">
     /// The work's result is a task or another of .NET's awaitables, as in <c>async ct => WorkAsync(ct)</c>, which lacks
-    /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. The lock is not acquired.
+    /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. Or its type is lazy, such as
+    /// <c>IQueryable</c> or <c>IAsyncEnumerable</c>. The lock is not acquired.
     /// </exception>
+    /// <exception cref="LockUsageException">The work has returned a query or an iterator, for example as <c>IEnumerable</c>.</exception>
     public static async Task<T> RunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(work);
-        WorkResult<T>.ThrowIfAwaitable();
+        WorkResult<T>.ThrowIfDeferred();
         // Do not add ConfigureAwait(false): the application's work must run in the caller's synchronization context.
         var handle = await locks.AcquireAsync(request, timeout, cancellationToken);
-        return await RunAndReleaseAsync(handle, work, cancellationToken).ConfigureAwait(false);
+        return await RunAndReleaseAsync(handle, request, work, cancellationToken).ConfigureAwait(false);
     }
 
     /// <inheritdoc cref="RunAsync{T}(ILockProvider, LockRequest, Func{ILockHandle, CancellationToken, Task{T}}, TimeSpan?, CancellationToken)"/>
@@ -66,16 +69,18 @@ public static class LockProviderExtensions
     /// <exception cref="LockStoreException">The store was still failing when the timeout ended.</exception>
     /// <exception cref="ArgumentException">
     /// The work's result is a task or another of .NET's awaitables, as in <c>async ct => WorkAsync(ct)</c>, which lacks
-    /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. The lock is not acquired.
+    /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. Or its type is lazy, such as
+    /// <c>IQueryable</c> or <c>IAsyncEnumerable</c>. The lock is not acquired.
     /// </exception>
+    /// <exception cref="LockUsageException">The work has returned a query or an iterator, for example as <c>IEnumerable</c>.</exception>
     public static async Task<(bool Ran, T? Result)> TryRunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan timeout = default,
         CancellationToken cancellationToken = default)
     {
         ArgumentNullException.ThrowIfNull(work);
-        WorkResult<T>.ThrowIfAwaitable();
+        WorkResult<T>.ThrowIfDeferred();
         var handle = await locks.TryAcquireAsync(request, timeout, cancellationToken);
-        return handle is null ? default : (true, await RunAndReleaseAsync(handle, work, cancellationToken).ConfigureAwait(false));
+        return handle is null ? default : (true, await RunAndReleaseAsync(handle, request, work, cancellationToken).ConfigureAwait(false));
     }
 
     /// <inheritdoc cref="TryRunAsync{T}(ILockProvider, LockRequest, Func{ILockHandle, CancellationToken, Task{T}}, TimeSpan, CancellationToken)"/>
@@ -96,8 +101,8 @@ public static class LockProviderExtensions
         CancellationToken cancellationToken = default) =>
         locks.TryRunAsync(request, IgnoringHandle(work), timeout, cancellationToken);
 
-    private static async Task<T> RunAndReleaseAsync<T>(
-        ILockHandle handle, Func<ILockHandle, CancellationToken, Task<T>> work, CancellationToken cancellationToken)
+    private static async Task<T> RunAndReleaseAsync<T>(ILockHandle handle, LockRequest request,
+        Func<ILockHandle, CancellationToken, Task<T>> work, CancellationToken cancellationToken)
     {
         // Find pawl's own handle now, for the reason of a loss. A decorator's wrapper cannot be unwrapped after the
         // release.
@@ -110,6 +115,7 @@ public static class LockProviderExtensions
                 using var stop = CancellationTokenSource.CreateLinkedTokenSource(handle.LostToken, cancellationToken);
                 stop.Token.ThrowIfCancellationRequested();
                 result = await work(handle, stop.Token).ConfigureAwait(false);
+                WorkResult<T>.ThrowIfDeferred(result, request);
             }
         }
         catch (Exception error) when (error is not LockLostException && handle.LostToken.IsCancellationRequested)

@@ -1,34 +1,84 @@
+using System.Collections;
+using System.Collections.Concurrent;
+using System.Diagnostics.CodeAnalysis;
+using System.IO.Enumeration;
 using System.Runtime.CompilerServices;
 
 namespace Pawl;
 
-/// <summary>Checks the result type of work that runs under a lock.</summary>
+/// <summary>Refuses a result that would do its work after the lock has been released.</summary>
 /// <remarks>
-/// <c>async ct => WorkAsync(ct)</c> lacks an await, but compiles without a warning. Its result is the unfinished task,
-/// so the lock would be released while that task is still running.
+/// <c>async ct => WorkAsync(ct)</c> lacks an await, but compiles without a warning. Its result is the unfinished task.
+/// A query or an iterator runs only when the caller enumerates it.
 /// </remarks>
 internal static class WorkResult<T>
 {
+    private const string AwaitFix = "Await it inside the work, as in: async ct => await WorkAsync(ct).";
+    private const string LazyMessage = "The work's result is a query or an iterator, which would run after the lock's release."
+        + " Call ToList or ToListAsync inside the work, or use IScopedLocks, which holds the lock until the request ends.";
+
     // Nullable<ValueTask> is the result of a call such as service?.WorkAsync(ct).
-    private static readonly bool IsAwaitable = IsAwaitableType(Nullable.GetUnderlyingType(typeof(T)) ?? typeof(T));
+    private static readonly Type Declared = Nullable.GetUnderlyingType(typeof(T)) ?? typeof(T);
+    private static readonly ResultKind DeclaredKind = ResultKinds.Of(Declared);
 
     /// <param name="fix">The sentence that tells the caller how to correct the call.</param>
     /// <exception cref="ArgumentException"><typeparamref name="T"/> is one of .NET's awaitable types.</exception>
-    public static void ThrowIfAwaitable(string fix = "Await it inside the work, as in: async ct => await WorkAsync(ct).")
+    public static void ThrowIfAwaitable(string fix = AwaitFix)
     {
-        if (IsAwaitable)
-            throw new ArgumentException($"The work's result is a task, which could continue without the lock. {fix}", "work");
+        if (DeclaredKind == ResultKind.Awaitable)
+            throw new ArgumentException(AwaitableMessage(fix), "work");
     }
 
-    private static bool IsAwaitableType(Type type)
+    /// <exception cref="ArgumentException"><typeparamref name="T"/> is awaitable, a query or an iterator.</exception>
+    public static void ThrowIfDeferred()
     {
-        Type[] structs =
-        [
-            typeof(ValueTask), typeof(ValueTask<>),
+        ThrowIfAwaitable();
+        if (DeclaredKind == ResultKind.Lazy)
+            throw new ArgumentException(LazyMessage, "work");
+    }
+
+    /// <summary>Checks the actual result, because an <c>IEnumerable</c> or an <c>object</c> can be finished or not.</summary>
+    /// <exception cref="LockUsageException">The result is awaitable, a query or an iterator.</exception>
+    public static void ThrowIfDeferred(T result, LockRequest request)
+    {
+        var kind = Declared.IsSealed || result is null ? ResultKind.Finished : ResultKinds.Of(result.GetType());
+        if (kind != ResultKind.Finished)
+            throw new LockUsageException(kind == ResultKind.Lazy ? LazyMessage : AwaitableMessage(AwaitFix)) { LockName = request.ToString() };
+    }
+
+    private static string AwaitableMessage(string fix) => $"The work's result is a task, which could continue without the lock. {fix}";
+}
+
+internal enum ResultKind { Finished, Awaitable, Lazy }
+
+/// <summary>Classifies the types of results. A type that pawl does not know counts as finished.</summary>
+internal static class ResultKinds
+{
+    private static readonly ConcurrentDictionary<Type, ResultKind> Known = new();
+
+    public static ResultKind Of(Type type) => Known.GetOrAdd(type, Classify);
+
+    [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = "Nobody enumerates a result through a trimmed interface.")]
+    private static ResultKind Classify(Type type)
+    {
+        var definitions = type.GetInterfaces().Append(type).Select(each => each.IsGenericType ? each.GetGenericTypeDefinition() : each).ToHashSet();
+        bool Is(params Type[] candidates) => definitions.Overlaps(candidates);
+
+        if (type.IsAssignableTo(typeof(Task)) || Is(typeof(ValueTask), typeof(ValueTask<>), typeof(YieldAwaitable),
             typeof(ConfiguredTaskAwaitable), typeof(ConfiguredTaskAwaitable<>),
-            typeof(ConfiguredValueTaskAwaitable), typeof(ConfiguredValueTaskAwaitable<>),
-            typeof(YieldAwaitable),
-        ];
-        return type.IsAssignableTo(typeof(Task)) || structs.Contains(type.IsGenericType ? type.GetGenericTypeDefinition() : type);
+            typeof(ConfiguredValueTaskAwaitable), typeof(ConfiguredValueTaskAwaitable<>)))
+        {
+            return ResultKind.Awaitable;
+        }
+        // On .NET 8, Enumerable.Empty returns an iterator of the internal class EmptyPartition.
+        if (Is(typeof(ICollection), typeof(ICollection<>), typeof(IReadOnlyCollection<>), typeof(ILookup<,>), typeof(IGrouping<,>))
+            || type is { Namespace: "System.Linq", Name: "EmptyPartition`1" })
+        {
+            return ResultKind.Finished;
+        }
+        var isLazy = (Is(typeof(IEnumerable)) && type.Namespace?.StartsWith("System.Linq", StringComparison.Ordinal) == true)
+            || Is(typeof(IQueryable), typeof(IEnumerator<>), typeof(FileSystemEnumerable<>),
+                typeof(IAsyncEnumerable<>), typeof(IAsyncEnumerator<>), typeof(ConfiguredCancelableAsyncEnumerable<>));
+        return isLazy ? ResultKind.Lazy : ResultKind.Finished;
     }
 }

@@ -1,12 +1,15 @@
+using System.Collections;
 using Microsoft.Extensions.DependencyInjection;
 
-/// <summary>Work that returns a task as its result, usually because its author has forgotten an await.</summary>
+/// <summary>Work whose result would run later: a task whose await was forgotten, a query or an iterator.</summary>
 public sealed class WorkResultTests : IDisposable
 {
     private readonly ServiceProvider services = new ServiceCollection().AddPawl(NewMemoryUrl()).BuildServiceProvider();
 
     public static TheoryData<string> Methods =>
         ["RunAsync", "RunAsync with handle", "TryRunAsync", "TryRunAsync with handle", "RunAndHoldAsync", "RunAndHold"];
+
+    public static TheoryData<string> ReleasingMethods => ["RunAsync", "RunAsync with handle", "TryRunAsync", "TryRunAsync with handle"];
 
     private LockProvider Store => services.GetRequiredService<LockProvider>();
 
@@ -36,6 +39,60 @@ public sealed class WorkResultTests : IDisposable
         }
     }
 
+    [Theory, MemberData(nameof(ReleasingMethods))]
+    public async Task ALazyTypeIsRefusedBeforeTheAcquire(string method)
+    {
+        await using var competitor = await Store.AcquireAsync(new("k") { Reentrant = false });
+
+        await AssertRefused(Iterate().AsQueryable());
+        await AssertRefused((IQueryable)Iterate().AsQueryable());
+        await AssertRefused(Iterate().AsParallel());
+        await AssertRefused(Iterate().Order());
+        await AssertRefused(Iterate().GetEnumerator());
+        await AssertRefused(IterateAsync());
+        await AssertRefused(IterateAsync().ConfigureAwait(false));
+
+        async Task AssertRefused<T>(T result) =>
+            Assert.Contains("ToList", (await Assert.ThrowsAsync<ArgumentException>("work", () => RunAsync(method, result))).Message);
+    }
+
+    [Theory, MemberData(nameof(ReleasingMethods))]
+    public async Task ALazyValueIsRefusedWhateverItsDeclaredType(string method)
+    {
+        List<int> list = [1];
+        foreach (var lazy in new[] { Iterate(), list.Select(i => i), list.Where(i => i > 0), list.Order(), list.AsQueryable(), list.AsParallel() })
+        {
+            await AssertRefused(lazy);
+            await AssertRefused<IEnumerable>(lazy);
+            await AssertRefused<object>(lazy);
+        }
+        await AssertRefused(list.GroupBy(i => i));
+        await AssertRefused(Directory.EnumerateFiles("."));
+        await AssertRefused<object>(IterateAsync());
+        await AssertRefused<object>(Task.CompletedTask);
+        Assert.Null(await Store.InspectAsync("k"));
+
+        async Task AssertRefused<T>(T result) =>
+            Assert.Equal("k", (await Assert.ThrowsAsync<LockUsageException>(() => RunAsync(method, result))).LockName);
+    }
+
+    [Theory, MemberData(nameof(Methods))]
+    public async Task AFinishedSequenceIsReturned(string method)
+    {
+        var lookup = Iterate().ToLookup(i => i);
+        IEnumerable?[] finished =
+        [
+            new List<int> { 1 }, new[] { 1 }, new HashSet<int>(), new Dictionary<int, int>().Values, (IEnumerable<int>)[1, 2], "text",
+            Enumerable.Empty<int>(), lookup, lookup[1], lookup[2], Iterate().GroupBy(i => i).First(), new System.Text.Json.Nodes.JsonArray(), null,
+        ];
+        foreach (var result in finished)
+            Assert.Same(result, await RunAsync(method, result));
+        Assert.Same(lookup, await RunAsync(method, lookup));
+    }
+
+    [Theory, InlineData("RunAndHoldAsync"), InlineData("RunAndHold")]
+    public async Task AScopedLockOutlastsALazyResultAndReturnsIt(string method) => Assert.Equal([1], await RunAsync(method, Iterate()));
+
     [Theory, MemberData(nameof(Methods))]
     public async Task AnyOtherResultIsReturned(string method)
     {
@@ -47,6 +104,16 @@ public sealed class WorkResultTests : IDisposable
         await AssertReturned<object>("text");
 
         async Task AssertReturned<T>(T result) => Assert.Equal(result, await RunAsync(method, result));
+    }
+
+    private static IEnumerable<int> Iterate()
+    {
+        yield return 1;
+    }
+
+    private static async IAsyncEnumerable<int> IterateAsync()
+    {
+        yield return 1;
     }
 
     private async Task<T?> RunAsync<T>(string method, T result)
