@@ -31,12 +31,12 @@ internal sealed class StartingCallbacks(RequestLockSet locks, IHttpResponseFeatu
     public void OnStarting(Func<object, Task> callback, object state)
     {
         // Register with the server each time, so that it still throws if the response has started.
-        server.OnStarting(static self => ((StartingCallbacks)self).RunForServerAsync(), this);
+        server.OnStarting(static self => ((StartingCallbacks)self).RunAsync(), this);
         (pending ??= new()).Push((callback, state));
     }
 
     /// <summary>Runs the callbacks that have not run yet, newest first, as the server would.</summary>
-    public async Task RunAsync()
+    private async Task RunPendingAsync()
     {
         try
         {
@@ -51,12 +51,12 @@ internal sealed class StartingCallbacks(RequestLockSet locks, IHttpResponseFeatu
     }
 
     /// <summary>
-    /// Runs the callbacks when the server starts the response, and throws if a lock was lost meanwhile. The server then
-    /// replies with 500.
+    /// Runs the callbacks, and throws if a lock was lost meanwhile. If the server has called them to start the response,
+    /// it then replies with 500.
     /// </summary>
     /// <remarks>
     /// The write that starts the response usually has <c>RequestAborted</c>, which the loss has canceled. Kestrel would
     /// abort the connection before the first byte, and the client would silently repeat the committed work.
     /// </remarks>
-    private Task RunForServerAsync() => locks.RunAndThrowIfLostAsync(RunAsync);
+    public Task RunAsync() => locks.RunAndThrowIfLostAsync(RunPendingAsync);
 }
