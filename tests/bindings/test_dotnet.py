@@ -97,6 +97,12 @@ def test_transaction_checks_a_lock_in_postgresql():
         xunit("-explicit", "only", "-class", "AssertHeldScenarios", PAWL_URL=npgsql_string(server))
 
 
+def test_lock_outlasts_a_transaction_scope_of_npgsql() -> None:
+    with stores.create("postgresql") as server:
+        url = npgsql_string(server)
+        xunit("-explicit", "only", "-class", "AmbientTransactionScenarios", PAWL_URL=url)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("table", ["Transactions", "ApplicationShapes"])
 def test_lock_covers_the_transaction_whichever_layer_commits(redis, table):

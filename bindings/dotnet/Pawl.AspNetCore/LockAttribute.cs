@@ -66,6 +66,9 @@ public class LockAttribute : Attribute, IActionModelConvention
     /// <summary>When the lock is released. Default: at the end of the request.</summary>
     public LockScope Scope { get; set; }
 
+    /// <inheritdoc cref="LockRequest.OutlastTransaction"/>
+    public bool OutlastTransaction { get; set; } = true;
+
     /// <summary>Acquires as a reader: other readers may hold the lock, but no writer.</summary>
     public bool Shared { get; set; }
 

@@ -3,7 +3,8 @@ namespace Pawl;
 /// <summary>An acquired lock. Dispose the handle to release the lock. Thread-safe.</summary>
 /// <remarks>
 /// Disposing is idempotent and never throws. It waits for the store to confirm the release, by default for up to 4.5 s.
-/// After that, the release is retried in the background. Garbage collection does not release a lock.
+/// After that, the release is retried in the background. Garbage collection does not release a lock. Inside a
+/// <c>TransactionScope</c>, the release waits for the end of the transaction: see <see cref="LockRequest.OutlastTransaction"/>.
 /// </remarks>
 public interface ILockHandle : IDisposable, IAsyncDisposable
 {

@@ -65,6 +65,13 @@ public sealed record LockRequest
     /// </summary>
     public bool Reentrant { get; init; } = true;
 
+    /// <summary>
+    /// Whether an exclusive lock stays held until the surrounding <c>TransactionScope</c> has ended, and whether its loss
+    /// rolls that transaction back. Default: true. Set it to false if the lock does not protect the transaction's data,
+    /// as for a cache.
+    /// </summary>
+    public bool OutlastTransaction { get; init; } = true;
+
     /// <summary>The owner to acquire as. If that owner already holds the lock, the acquire re-enters it.</summary>
     public LockOwner? Owner { get; init; }
 
@@ -84,7 +91,9 @@ public sealed record LockRequest
 
     internal LockMode Mode => Limit is not null ? LockMode.Semaphore : Shared ? LockMode.Shared : LockMode.Exclusive;
 
-    private object Options => (Shared, Limit, Lease, MaxHold, MinHold, Renew, Reentrant, Owner, Label);
+    internal bool ProtectsTransaction => OutlastTransaction && Mode == LockMode.Exclusive;
+
+    private object Options => (Shared, Limit, Lease, MaxHold, MinHold, Renew, Reentrant, OutlastTransaction, Owner, Label);
 
     /// <summary>Describes an exclusive lock with the default options.</summary>
     public static implicit operator LockRequest(string name) => new([name]);

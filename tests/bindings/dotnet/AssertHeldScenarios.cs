@@ -112,7 +112,8 @@ public sealed class AssertHeldScenarios : IDisposable
                 db.Open();
             await locks.RunAsync("a", (handle, ct) => handle.AssertHeldAsync(db, ct));
             Assert.Equal(isOpen, db.State == ConnectionState.Open);
-            Assert.False(IsFree("a"));
+            using (new TransactionScope(TransactionScopeOption.Suppress))
+                Assert.False(IsFree("a"));
             scope.Complete();
         }
         await using var next = await locks.AcquireAsync("a");

@@ -1,4 +1,5 @@
 using System.Globalization;
+using Pawl.AspNetCore;
 using Pawl.DistributedLock;
 
 /// <summary>Negative numbers in lock names, under cultures that have a minus sign of their own.</summary>
@@ -30,5 +31,21 @@ public sealed class MinusSignTests
         UseMinusSign("\u2212");
         foreach (var name in new[] { FormattableString.Invariant($"chat:{Chat}"), $"茶:{-Chat}", "a\u2212b" })
             Assert.Null(locks.TryAcquire(name));
+    }
+
+    [Theory, InlineData("/mvc"), InlineData("/minimal")]
+    public async Task AnEndpointsNameIgnoresTheRequestsCulture(string root)
+    {
+        await using var app = await WebApp.StartAsync();
+        var names = new List<string>();
+        app.Work.Middleware = async (_, next) =>
+        {
+            UseMinusSign("\u2212");
+            await next();
+        };
+        app.Work.Run = async (http, _) => names.Add(http.GetLock().Name);
+        await app.PostAsync($"{root}/once/-1");
+        await app.PostAsync($"{root}/order/\u22121"); // a client's text is not a formatted number
+        Assert.Equal(["once:-1", "order:\u22121"], names);
     }
 }

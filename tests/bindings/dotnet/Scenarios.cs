@@ -21,6 +21,15 @@ public sealed class Scenarios
         await outer.DisposeAsync();
         await using var next = await locks.AcquireAsync("订单:1");
         Assert.True(next.FencingToken > outer.FencingToken);
+
+        using (var scope = AmbientTransactionTests.Scope())
+        {
+            foreach (var request in new LockRequest[] { "a", "b", "a", new("a", "b") })
+                Assert.True(await locks.CanEnter(request));
+            Assert.NotNull(await locks.InspectAsync("a"));
+            scope.Complete();
+        }
+        Assert.Null(await locks.InspectAsync("a"));
     }
 
     [Fact(Explicit = true)]

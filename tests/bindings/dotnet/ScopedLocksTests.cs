@@ -1,4 +1,3 @@
-using System.Transactions;
 using Microsoft.Extensions.DependencyInjection;
 
 /// <summary>IScopedLocks in the dependency-injection scope of a message or job.</summary>
@@ -201,26 +200,5 @@ public sealed class ScopedLocksTests : IDisposable
         await Assert.ThrowsAsync<ObjectDisposedException>(() => locks.HoldAsync("k"));
         Assert.Throws<ObjectDisposedException>(locks.ThrowIfLost);
         Assert.Equal("", await HeldAsync());
-    }
-
-    [Fact]
-    public async Task AReleaseInsideAnOpenTransactionScopeIsLoggedOnce()
-    {
-        var log = new RecordingLogger();
-        using (var locks = Connect(NewMemoryUrl(), log))
-        {
-            ILockHandle outlasting;
-            using (var transaction = new TransactionScope(TransactionScopeAsyncFlowOption.Enabled))
-            {
-                outlasting = await locks.AcquireAsync("outlasting");
-                Assert.True(await locks.CanEnter("outlasting", Long));
-                transaction.Complete();
-                Assert.True(await locks.CanEnter("after the work"));
-            }
-            await outlasting.DisposeAsync();
-            using (new TransactionScope(TransactionScopeAsyncFlowOption.Enabled))
-                Assert.True(await locks.CanEnter("early") && await locks.CanEnter("again"));
-        }
-        Assert.Equal("early", Assert.Single(log.Named("ReleasedBeforeCommit")).LockName);
     }
 }

@@ -166,7 +166,7 @@ internal sealed class EndpointLock
     private async Task AddMinHoldAsync(ILockProvider provider, LockRequest request, ILockHandle handle)
     {
         handle.ThrowIfLost();
-        var reentry = await provider.AcquireAsync(CreateRequest(request.NameArray, request.Label, minHold, handle.Owner), TimeSpan.Zero);
+        var reentry = await provider.AcquireAsync(request with { Owner = handle.Owner }, TimeSpan.Zero);
         await reentry.DisposeAsync();
     }
 
@@ -240,14 +240,14 @@ internal sealed class EndpointLock
         return [.. names];
     }
 
-    private LockRequest CreateRequest(string[] names, string? label, TimeSpan? minHold, LockOwner? owner = null) => new(names, CultureInfo.InvariantCulture)
+    private LockRequest CreateRequest(string[] names, string? label, TimeSpan? minHold) => new(names, CultureInfo.InvariantCulture)
     {
         Shared = settings.Shared,
         Limit = settings.Limit == 0 ? null : settings.Limit,
         MaxHold = FromSeconds(settings.MaxHoldSeconds),
         MinHold = minHold,
         Label = label,
-        Owner = owner,
+        OutlastTransaction = settings.OutlastTransaction,
     };
 
     [UnconditionalSuppressMessage("Trimming", "IL2075", Justification = "ASP.NET Core keeps the properties that it binds.")]

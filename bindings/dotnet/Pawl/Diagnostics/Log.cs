@@ -13,6 +13,8 @@ internal static partial class Log
         "If the work has already ended, the lock was never released: dispose its handle with 'await using'. " + SlowWorkAdvice;
     public const string LongScopeAdvice = "Its scope has not ended, and IScopedLocks holds a lock until then. Create a scope"
         + " for each job, row or event, and call BindToScope on it";
+    public const string LongTransactionAdvice = "Its TransactionScope has not ended, and keeps the lock until then. Raise MaxHold,"
+        + " or set OutlastTransaction = false if the lock does not protect the transaction's data";
 
     /// <summary>
     /// Writes one of libpawl's log lines to the logger. The event id is 100 plus the kind of the line, so every kind
@@ -46,11 +48,6 @@ internal static partial class Log
         + " hold time of {MaxHoldSeconds} s. {Advice}")]
     public static partial void MaxHoldReached(
         this ILogger logger, string lockName, long fencingToken, double maxHoldSeconds, string advice);
-
-    [LoggerMessage(9, LogLevel.Warning,
-        "Lock {LockName} was released while its TransactionScope was still open, so it does not cover the commit. Use "
-        + "IScopedLocks.RunAndHoldAsync, or begin and end the transaction inside the lock. This is logged only once")]
-    public static partial void ReleasedBeforeCommit(this ILogger logger, string lockName);
 
     [LoggerMessage(10, LogLevel.Information, "{Service} starts when this instance gets lock {LockName}")]
     public static partial void LeaderWaiting(this ILogger logger, string service, string lockName);

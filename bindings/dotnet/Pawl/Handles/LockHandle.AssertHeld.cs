@@ -55,7 +55,7 @@ internal sealed partial class LockHandle
         catch (DbException error) when (error.SqlState is NotHeld or NoTransaction or NoSchema)
         {
             var grants = GetGrants();
-            if (error.SqlState == NotHeld && !IsLost && await HasOneEndedAsync(grants, blocking).ConfigureAwait(false))
+            if (error.SqlState == NotHeld && !IsLost && await HasOneEndedAsync(grants, blocking).ConfigureAwait(false) == true)
                 Reject(grants);
             throw Translate(error);
         }
@@ -63,7 +63,8 @@ internal sealed partial class LockHandle
 
     // Returns whether the store, on pawl's own connection, shows that one of the grants has ended. A failed check alone
     // does not prove that: a transaction whose snapshot is older than the grant fails too, and its retry can succeed.
-    private async Task<bool> HasOneEndedAsync(Grant[] grants, bool blocking)
+    // Returns null if the store does not reply, which proves no loss.
+    private async Task<bool?> HasOneEndedAsync(Grant[] grants, bool blocking)
     {
         try
         {
@@ -78,7 +79,7 @@ internal sealed partial class LockHandle
         }
         catch (Exception error) when (error is PawlException or ObjectDisposedException)
         {
-            // A store that does not reply proves no loss.
+            return null;
         }
         return false;
     }

@@ -12,11 +12,11 @@ internal sealed partial class LockHandle
 
     public bool IsRejected => loss == LockLossReason.Fenced;
 
-    /// <summary>Returns the grant of each name, or none if the handle is disposed.</summary>
+    /// <summary>Returns the grant of each name, or none if the lock is released.</summary>
     public Grant[] GetGrants()
     {
         lock (pointer)
-            return disposed ? [] : ownGrants ??= Array.ConvertAll(request.NameArray, name => new Grant(name, GetFencingToken(name), Owner));
+            return released ? [] : ownGrants ??= Array.ConvertAll(request.NameArray, name => new Grant(name, GetFencingToken(name), OwnerUnlessReleased!));
     }
 
     /// <summary>
@@ -51,5 +51,5 @@ internal sealed partial class LockHandle
         : null;
 
     private bool HasOneOf(Grant[] grants) =>
-        grants.Any(grant => FindFencingToken(grant.Name) == grant.Token && OwnerUnlessDisposed == grant.Owner);
+        grants.Any(grant => FindFencingToken(grant.Name) == grant.Token && OwnerUnlessReleased == grant.Owner);
 }
