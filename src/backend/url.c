@@ -190,6 +190,7 @@ int pawli_url_check_unused(struct pawli_url *url)
 {
     for (size_t i = 0; i < url->n_params; i++) {
         const struct pawli_url_param *param = &url->params[i];
+        const char *key;
 
         if (param->taken)
             continue;
@@ -202,6 +203,12 @@ int pawli_url_check_unused(struct pawli_url *url)
                 param[-1].name, url->scheme->form);
         if (param->value[strspn(param->value, "=")] == '\0')
             return pawli_url_error("unknown parameter without a value");
+        /* In "password secret=1", a missing '=' has joined the start of the password to the name.
+         */
+        key = strcasestr(param->given_name, "password");
+        if (key != NULL && key[strlen("password")] != '\0')
+            return pawli_url_error("unknown parameter that may hold a password; write password=, "
+                                   "password_file= or password_env=");
         return pawli_url_error("unknown parameter \"%.40s\"; docs/urls.md lists the supported ones",
                                param->given_name);
     }
@@ -633,8 +640,13 @@ int pawli_url_apply_options(struct pawli_url *url, struct pawl_client_options *o
 void pawli_url_format_login(const struct pawli_url *url, char *buf, size_t size)
 {
     if (url->password != NULL) {
-        pawli_text_append_encoded(buf, size, url->username != NULL ? url->username : "",
-                                  PAWLI_UNRESERVED);
+        const char *user = url->username != NULL ? url->username : "";
+
+        /* In "user;pass:word", the user name has the first part of the password. */
+        if (strpbrk(user, ";,/ ") != NULL)
+            pawli_text_append(buf, size, "***");
+        else
+            pawli_text_append_encoded(buf, size, user, PAWLI_UNRESERVED);
         pawli_text_append(buf, size, ":%s@", url->password[0] == '\0' ? "" : "***");
     } else if (url->username != NULL) {
         /* Mask a user name that has no password, unless the store allows that. The word in

@@ -237,6 +237,19 @@ def test_doctor_shows_the_default_config_file(tmp_path: Path) -> None:
     assert shown["prefix"] == {"value": None, "source": "default"}
 
 
+@pytest.mark.parametrize(
+    "address",
+    [
+        *(f"{scheme}://app;S3cret:rest@127.0.0.1:1" for scheme in ("redis", "etcd", "zookeeper")),
+        "127.0.0.1:1,password S3cret=rest",
+        "etcd://127.0.0.1:1?passwordS3cret=rest",
+    ],
+)
+def test_start_of_a_password_after_a_wrong_separator_is_not_shown(address: str) -> None:
+    done = pawl(address, "doctor", "-v", "--connect-timeout", "200ms", code=2)
+    assert "S3cret" not in done.text, done
+
+
 @pytest.mark.parametrize("separator", [";", "%20", "%3A", "."])
 def test_password_that_is_taken_for_a_user_name_is_not_shown(
     tmp_path: Path, separator: str
