@@ -148,6 +148,8 @@ struct hold_buckets hold_buckets_read(const char *path)
         if (strlen(buffer) != (size_t)len)
             exit_usage("%s:%d: %s", path, number,
                        _("this is not UTF-8 text; save the file as UTF-8"));
+        if (strcspn(buffer, "\r") + strlen("\r\n") < (size_t)len)
+            exit_usage(_("%s:%d: lines must end with LF or CRLF"), path, number);
         copy_name(line, name, sizeof name);
         if (name[0] == '#')
             continue;

@@ -10,6 +10,7 @@
 
 #include <pawl.h>
 
+#include "src/util/utf8.h"
 #include "support/config.h"
 
 static struct settings values;
@@ -241,5 +242,9 @@ struct settings settings_load(int argc, char **argv)
              values.instance);
     if (strcmp(values.db_sync, "full") != 0 && strcmp(values.db_sync, "normal") != 0)
         errx(EXIT_USAGE, "db-sync is '%s'; expected full or normal", values.db_sync);
+    /* SQLite would create another database, and the instances would not see each other's orders. */
+    const char *flaw = pawli_utf8_describe_flaw(values.db);
+    if (flaw != NULL)
+        errx(EXIT_USAGE, "the setting db %s", flaw);
     return values;
 }

@@ -107,7 +107,8 @@ static int fail_file(struct pawli_stream *stream, const char *option, const char
 
     snprintf(stream->reason, sizeof stream->reason, "%s=%.120s: %s%s", option, file,
              openssl_error_text(text),
-             has_bad_contents ? " (expected PEM text, not DER, PFX or UTF-16)" : "");
+             has_bad_contents ? " (expected PEM text with LF or CRLF, not DER, PFX or UTF-16)"
+                              : "");
     return has_bad_contents || (is_system && pawli_error_is_bad_path(ERR_GET_REASON(err)))
                ? PAWL_EADDRESS
                : PAWL_ETLS;

@@ -75,4 +75,6 @@ def test_invalid_sample_is_refused(rest: str) -> None:
 def test_unusable_text_names_the_cause() -> None:
     utf16 = "".join(histogram()).encode("utf-16")
     assert "UTF-8" in pawl(None, "lease", "--metrics", "-", stdin=utf16, code=USAGE).err
+    cr = "".join(histogram()).replace("\n", "\r").encode()
+    assert "LF" in pawl(None, "lease", "--metrics", "-", stdin=cr, code=USAGE).err
     assert "histogram named" in pawl(None, "lease", "--metrics", "-", stdin=b"up 1\n", code=1).err

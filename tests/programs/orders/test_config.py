@@ -52,6 +52,8 @@ def test_errors_name_the_value_and_the_rule():
         ("--stock=a", "SKU=N"),
         ("--log-level=loud", "'loud'; expected"),
         ("--db=:memory:", "expected FILE"),
+        ('--db="/none/shop.db"', "db is in quotes"),
+        ("--db=/none/shop.db\u200b", "db contains an invisible"),
         ("--config=/none", "/none"),
     ]:
         done = run(option)
