@@ -38,7 +38,8 @@ internal static class CultureFormats
         && (composite.IsTupleType ? composite.TupleElements.Select(element => element.Type)
             : composite.IsAnonymousType || (composite.IsRecord && composite.OwnToString() is { IsImplicitlyDeclared: true })
                 ? composite.SelfAndBaseTypes().SelectMany(each => each.GetMembers()).OfType<IPropertySymbol>()
-                    .Where(property => property is { IsStatic: false, DeclaredAccessibility: Accessibility.Public }).Select(property => property.Type)
+                    .Where(property => property is { IsStatic: false, DeclaredAccessibility: Accessibility.Public })
+                    .Select(property => property.Type)
                 : [])
         .Any(member => Varies(member, "") || HasMemberThatVaries(member, depth + 1));
 
@@ -62,6 +63,9 @@ internal static class CultureFormats
     /// <summary>Returns whether a call formats with a culture of its own choice, and not with the current one.</summary>
     public static bool NamesCulture(IInvocationOperation call) =>
         call.TargetMethod is { Name: "Invariant", ContainingType.Name: "FormattableString" }
-        || call.Arguments.Any(argument => IsCulture(argument) && argument.Value.WithoutConversions() is not ({ ConstantValue.HasValue: true }
-            or IPropertyReferenceOperation { Property.Name: "CurrentCulture" or "CurrentUICulture" or "InstalledUICulture" or "CurrentInfo" }));
+        || call.Arguments.Any(argument => IsCulture(argument) && !IsCurrentCulture(argument.Value.WithoutConversions()));
+
+    // The only constant culture is null, which stands for the current one.
+    private static bool IsCurrentCulture(IOperation culture) => culture is { ConstantValue.HasValue: true }
+        or IPropertyReferenceOperation { Property.Name: "CurrentCulture" or "CurrentUICulture" or "InstalledUICulture" or "CurrentInfo" };
 }

@@ -65,7 +65,7 @@ internal sealed class CultureNameAnalyzer : DiagnosticAnalyzer
         if (type.IsIn("Medallion.Threading") || type.Name == "IAbpDistributedLock")
             return true;
         // The application's lock service in another project, whose code is not available.
-        if (parameter.ContainingSymbol is IMethodSymbol { DeclaringSyntaxReferences.IsEmpty: true } method && method.ReturnType.IsPendingLock())
+        if (parameter is { DeclaringSyntaxReferences.IsEmpty: true, ContainingSymbol: IMethodSymbol method } && method.ReturnType.IsPendingLock())
             return true;
         return type.ContainingAssembly?.Name is "Pawl" or "Pawl.AspNetCore" or "Pawl.DistributedLock" or "Pawl.Scheduling"
             && parameter.ContainingSymbol.Name is not ("AddPawl" or "AddKeyedPawl");

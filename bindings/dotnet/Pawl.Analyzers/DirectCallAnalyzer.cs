@@ -63,7 +63,8 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
         && !(step.Parent is IArgumentOperation { Parameter.ContainingType: var receiver } && receiver.IsIn("Hangfire")));
 
     private static IEnumerable<string> TemplatesOf(AttributeData attribute) => attribute.ConstructorArguments
-        .SelectMany(argument => argument is { Kind: TypedConstantKind.Array, IsNull: false } ? argument.Values : ImmutableArray.Create(argument))
+        .SelectMany(argument =>
+            argument is { Kind: TypedConstantKind.Array, IsNull: false } ? argument.Values : ImmutableArray.Create(argument))
         .Select(argument => argument.IsNull ? "" : $"{argument.Value}");
 
     private static bool IsSameLock(AttributeData held, AttributeData needed)
@@ -71,8 +72,8 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
         return held.AttributeClass.Is(needed.AttributeClass) && !TemplatesOf(needed).Except(TemplatesOf(held)).Any()
             && Kind(held).SetEquals(Kind(needed));
 
-        static HashSet<(string, object?)> Kind(AttributeData attribute) =>
-            [.. attribute.NamedArguments.Where(option => option.Key is "Shared" or "Limit" or "Provider").Select(option => (option.Key, option.Value.Value))];
+        static HashSet<(string, object?)> Kind(AttributeData attribute) => new(attribute.NamedArguments
+            .Where(option => option.Key is "Shared" or "Limit" or "Provider").Select(option => (option.Key, option.Value.Value)));
     }
 
     /// <summary>Returns whether each parameter in the lock's name gets the caller's parameter of the same name.</summary>
@@ -92,10 +93,12 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
             {
                 IInvocationOperation run when run.TargetMethod.ContainingType.IsIn("Pawl") => run.Arguments,
                 IUsingOperation statement => [statement.Resources],
-                IBlockOperation block => block.Operations.Where(each => each is IUsingDeclarationOperation && each.Syntax.SpanStart < call.Syntax.SpanStart),
+                IBlockOperation block =>
+                    block.Operations.Where(each => each is IUsingDeclarationOperation && each.Syntax.SpanStart < call.Syntax.SpanStart),
                 _ => Enumerable.Empty<IOperation>(),
             })
-            .SelectMany(step => step.Descendants()).Where(step => step.Type?.Name == "LockRequest").Select(request => request.Syntax.ToString()).ToList();
+            .SelectMany(step => step.Descendants()).Where(step => step.Type?.Name == "LockRequest")
+            .Select(request => request.Syntax.ToString()).ToList();
         return TemplatesOf(attribute).Select(template => Regex.Escape(template.Split('{')[0])).DefaultIfEmpty("")
             .All(start => start != "" && requests.Any(request => Regex.IsMatch(request, $"\"{start}[\"{{]")));
     }

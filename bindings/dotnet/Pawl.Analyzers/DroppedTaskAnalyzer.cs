@@ -24,7 +24,8 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
         Rule.Category, DiagnosticSeverity.Error, isEnabledByDefault: true, customTags: WellKnownDiagnosticTags.CompilationEnd);
 
     // Such a method stores its delegate for later, so the delegate is not part of the work.
-    private static readonly Regex StoresCallback = new("^(Unsafe|Try)?(Register|Subscribe|On|Add|Enqueue|Queue|Schedule|Post|Write)([A-Z]|$)");
+    private static readonly Regex StoresCallback =
+        new("^(Unsafe|Try)?(Register|Subscribe|On|Add|Enqueue|Queue|Schedule|Post|Write)([A-Z]|$)");
 
     public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule, AsyncVoidRule);
 
@@ -111,8 +112,7 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
                 case IMethodReferenceOperation group:
                     VisitMethod(group.Method, group, entered);
                     break;
-                case IParameterReferenceOperation { Parameter.ContainingSymbol: IMethodSymbol owner }
-                    when owner.SelfAndImplemented().Any(each => each.OriginalDefinition.Is(entered)):
+                case IParameterReferenceOperation reference when reference.Parameter.BelongsTo(entered):
                     break;
                 case ILocalReferenceOperation or IParameterReferenceOperation or IMemberReferenceOperation:
                     foreach (var source in sources.ValuesOf(value))
@@ -147,7 +147,8 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
             {
                 // A nested function counts where it is called or passed on.
                 case IAnonymousFunctionOperation or ILocalFunctionOperation:
-                case ISimpleAssignmentOperation { Target: IDiscardOperation } discard when IsAwaitable(discard.Type) || StartsTask(discard.Value):
+                case ISimpleAssignmentOperation { Target: IDiscardOperation } discard
+                    when IsAwaitable(discard.Type) || StartsTask(discard.Value):
                     return;
                 case IExpressionStatementOperation statement when StartsTask(statement.Operation):
                     Found[statement.Operation.Syntax] = Rule;

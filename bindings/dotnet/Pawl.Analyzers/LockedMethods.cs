@@ -12,14 +12,16 @@ internal sealed class LockedMethods
     public LockedMethods(Compilation compilation, INamedTypeSymbol lockAttribute)
     {
         (this.compilation, this.lockAttribute) = (compilation, lockAttribute);
-        actions = new(() => FindActions().ToLookup(each => each.Called, each => each.Action, (IEqualityComparer<ISymbol>)SymbolEqualityComparer.Default));
+        actions = new(() => FindActions()
+            .ToLookup(each => each.Called, each => each.Action, (IEqualityComparer<ISymbol>)SymbolEqualityComparer.Default));
     }
 
     /// <summary>
     /// Returns the method with [Lock] that a call can reach, also through an interface, because application services are
     /// usually called that way.
     /// </summary>
-    public IMethodSymbol? FindAction(IMethodSymbol called) => actions.Value[called].Concat(actions.Value[called.OriginalDefinition]).FirstOrDefault();
+    public IMethodSymbol? FindAction(IMethodSymbol called) =>
+        actions.Value[called].Concat(actions.Value[called.OriginalDefinition]).FirstOrDefault();
 
     /// <summary>Returns the [Lock] attributes that a method has or inherits.</summary>
     public IEnumerable<AttributeData> LocksOf(IMethodSymbol? method) => method.SelfAndOverridden()
@@ -39,7 +41,8 @@ internal sealed class LockedMethods
     private IEnumerable<(ISymbol Called, IMethodSymbol Action)> FindActions() =>
         from type in TypesThatUse(lockAttribute.ContainingAssembly)
         from action in LockedMethodsOf(type)
-        from called in type.AllInterfaces.SelectMany(each => each.GetMembers()).Where(member => Implements(action, type, member)).Append(action)
+        from called in type.AllInterfaces.SelectMany(each => each.GetMembers())
+            .Where(member => Implements(action, type, member)).Append(action)
         select (called, action);
 
     private IEnumerable<IMethodSymbol> LockedMethodsOf(INamedTypeSymbol type) =>

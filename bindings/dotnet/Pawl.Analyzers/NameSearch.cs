@@ -62,7 +62,8 @@ internal sealed class NameSearch(ValueSources sources)
         {
             found[formatting.Code] = $"each member of {value.Syntax} in FormattableString.Invariant($\"...\")";
         }
-        else if (type?.OwnToString() is { } toString && !(formatting.NamesCulture && type.AllInterfaces.Any(each => each.Name == "IFormattable")))
+        else if (type?.OwnToString() is { } toString
+            && !(formatting.NamesCulture && type.AllInterfaces.Any(each => each.Name == "IFormattable")))
         {
             foreach (var text in sources.BodyOf(toString, value).Results())
                 Visit(text, null, calls);
@@ -70,7 +71,8 @@ internal sealed class NameSearch(ValueSources sources)
     }
 
     // A handler, as in string.Create(culture, $"..."), gets the values of the holes and formats them itself.
-    private static bool IsHandler(IOperation value) => value.Type?.Name.EndsWith("InterpolatedStringHandler", StringComparison.Ordinal) == true;
+    private static bool IsHandler(IOperation value) =>
+        value.Type?.Name.EndsWith("InterpolatedStringHandler", StringComparison.Ordinal) == true;
 
     private static bool IsInterpolated(IOperation value) => IsHandler(value) || value.WithoutConversions() is IInterpolatedStringOperation;
 
@@ -99,9 +101,8 @@ internal sealed class NameSearch(ValueSources sources)
             // A helper that tests the type of an object may format dates and numbers in another branch.
             case IParameterReferenceOperation reference when formatting is not null && IsTestedForType(reference):
                 break;
-            case IParameterReferenceOperation { Parameter: { ContainingSymbol: IMethodSymbol method } parameter }
-                when Array.FindIndex(calls, call => method.SelfAndImplemented().Any(each => each.OriginalDefinition.Is(call.TargetMethod.OriginalDefinition)))
-                    is >= 0 and var index:
+            case IParameterReferenceOperation { Parameter: var parameter }
+                when Array.FindIndex(calls, call => parameter.BelongsTo(call.TargetMethod)) is >= 0 and var index:
                 Visit(calls[index].Arguments.FirstOrDefault(each => each.Parameter?.Ordinal == parameter.Ordinal)?.Value,
                     formatting, [.. calls.Skip(index + 1)]);
                 break;
@@ -127,7 +128,8 @@ internal sealed class NameSearch(ValueSources sources)
                 Visit(array.Initializer, formatting, calls);
                 break;
             case IObjectCreationOperation creation:
-                VisitAll(creation.Arguments.Concat<IOperation>(creation.Initializer?.Initializers.SelectMany(add => add.Children) ?? []), formatting, calls);
+                VisitAll(creation.Arguments, formatting, calls);
+                VisitAll(creation.Initializer?.Initializers.SelectMany(add => add.Children) ?? [], formatting, calls);
                 break;
             default:
                 VisitAll(value.Children, formatting, calls);
@@ -166,7 +168,8 @@ internal sealed class NameSearch(ValueSources sources)
         {
             var selectors = call.Arguments.Select(argument => (argument.Value as IDelegateCreationOperation)?.Target)
                 .Where(_ => method.Name is "Select" or "SelectMany" or "ConvertAll");
-            VisitAll(call.Children.Where(child => CanCarryText(((child as IArgumentOperation)?.Value ?? child).Type)).Concat(selectors), formatting, calls);
+            var inputs = call.Arguments.Select(argument => argument.Value).Append(call.Instance).Where(input => CanCarryText(input?.Type));
+            VisitAll(inputs.Concat(selectors), formatting, calls);
         }
     }
 
@@ -175,7 +178,8 @@ internal sealed class NameSearch(ValueSources sources)
         var argument = call.Arguments.FirstOrDefault(each => each.Parameter?.Type.SpecialType == SpecialType.System_String);
         var standard = CultureFormats.FormatOfMethod(call.TargetMethod.Name);
         var written = standard is not null ? $"\"{standard}\", " : argument is not null ? $"{argument.Syntax}, " : "";
-        var receiver = (call.Syntax as InvocationExpressionSyntax)?.Expression.ToString().Replace($".{call.TargetMethod.Name}", ".ToString");
+        var receiver = (call.Syntax as InvocationExpressionSyntax)?.Expression.ToString()
+            .Replace($".{call.TargetMethod.Name}", ".ToString");
         var fix = call.Instance?.Type is { IsValueType: true, Name: not "Nullable" }
             ? $"{receiver}({written}{Invariant})"
             : Formatting.Of(call.Instance ?? call).Fix;
@@ -215,7 +219,8 @@ internal sealed class NameSearch(ValueSources sources)
     private static IEnumerable<IOperation> Elements(IArgumentOperation argument, bool isList) => argument.Value switch
     {
         IArrayCreationOperation { Initializer: { } array } when isList => array.ElementValues,
-        var span when argument.IsImplicit && span.Type?.Name == "ReadOnlySpan" && span.WithoutConversions().IsImplicit => span.WithoutConversions().Children,
+        var span when argument.IsImplicit && span.Type?.Name == "ReadOnlySpan" && span.WithoutConversions().IsImplicit =>
+            span.WithoutConversions().Children,
         var value => [value],
     };
 

@@ -12,14 +12,15 @@ internal static class Symbols
     public static bool IsIn(this ITypeSymbol? type, string name) => type?.ContainingNamespace?.ToDisplayString() == name;
 
     public static ITypeSymbol WithoutNullable(this ITypeSymbol type) =>
-        type is INamedTypeSymbol { OriginalDefinition.SpecialType: SpecialType.System_Nullable_T } nullable ? nullable.TypeArguments[0] : type;
+        type.OriginalDefinition.SpecialType == SpecialType.System_Nullable_T ? ((INamedTypeSymbol)type).TypeArguments[0] : type;
 
     /// <summary>Returns the type of the elements of an array, a span or a collection, and null for any other type.</summary>
     public static ITypeSymbol? ElementType(this ITypeSymbol? type) => type switch
     {
         IArrayTypeSymbol array => array.ElementType,
         INamedTypeSymbol { Arity: 1, Name: "IEnumerable" or "Span" or "ReadOnlySpan" } list => list.TypeArguments[0],
-        INamedTypeSymbol { IsGenericType: true } => type.AllInterfaces.FirstOrDefault(each => each is { Arity: 1, Name: "IEnumerable" })?.TypeArguments[0],
+        INamedTypeSymbol { IsGenericType: true } =>
+            type.AllInterfaces.FirstOrDefault(each => each is { Arity: 1, Name: "IEnumerable" })?.TypeArguments[0],
         _ => null,
     };
 
@@ -69,6 +70,10 @@ internal static class Symbols
         method.SelfAndOverridden().Concat(method.ExplicitInterfaceImplementations).Concat(
             method.ContainingType.AllInterfaces.SelectMany(each => each.GetMembers(method.Name)).OfType<IMethodSymbol>()
                 .Where(member => method.Is(method.ContainingType.FindImplementationForInterfaceMember(member))));
+
+    /// <summary>Returns whether a call of the method can pass an argument to the parameter.</summary>
+    public static bool BelongsTo(this IParameterSymbol parameter, IMethodSymbol? called) => parameter.ContainingSymbol is IMethodSymbol owner
+        && owner.SelfAndImplemented().Any(each => each.OriginalDefinition.Is(called?.OriginalDefinition));
 
     public static bool IsOrInherits(this INamedTypeSymbol? type, INamedTypeSymbol? ancestor) =>
         type is not null && type.SelfAndBaseTypes().Concat(type.AllInterfaces).Any(candidate => candidate.Is(ancestor));

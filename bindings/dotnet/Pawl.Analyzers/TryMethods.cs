@@ -121,7 +121,8 @@ internal static class TryMethods
     {
         IConversionOperation conversion => IsInfinite(conversion.Operand),
         IMemberReferenceOperation reference => IsInfinite(reference.Member),
-        IInvocationOperation { TargetMethod.Name: "FromMilliseconds" } call => call.Arguments[0].Value.ConstantValue.Value is -1d or -1L,
+        IInvocationOperation { TargetMethod.Name: "FromMilliseconds" } call =>
+            call.Arguments.Any(argument => argument.Value.ConstantValue.Value is -1d or -1L),
         _ => value is ILocalReferenceOperation reference && IsInfinite(reference.Local),
     };
 

@@ -98,8 +98,8 @@ internal sealed class ValueSources
             (VariableOf(((both.Target as IDeclarationExpressionOperation)?.Expression ?? both.Target).Children
                 .ElementAtOrDefault(values.Elements.IndexOf(step))), step),
         IVariableInitializerOperation { Parent: IVariableDeclaratorOperation local } first => (local.Symbol, first.Value),
-        IFieldInitializerOperation first => (first.InitializedFields[0], first.Value),
-        IPropertyInitializerOperation first => (first.InitializedProperties[0], first.Value),
+        IFieldInitializerOperation first => (first.InitializedFields.FirstOrDefault(), first.Value),
+        IPropertyInitializerOperation first => (first.InitializedProperties.FirstOrDefault(), first.Value),
         IForEachLoopOperation { LoopControlVariable: IVariableDeclaratorOperation local } loop => (local.Symbol, loop.Collection),
         IInvocationOperation { TargetMethod.Name: "Add" or "AddRange" or "Append" or "AppendFormat" or "AppendJoin" or "Insert" } call =>
             (VariableOf(call.Instance), call),
@@ -116,7 +116,8 @@ internal sealed class ValueSources
         _ => null,
     };
 
-    private IEnumerable<SyntaxNode> BlocksOf(ISymbol symbol) => blocks.TryGetValue(symbol.OriginalDefinition, out var found) ? found.Distinct() : [];
+    private IEnumerable<SyntaxNode> BlocksOf(ISymbol symbol) =>
+        blocks.TryGetValue(symbol.OriginalDefinition, out var found) ? found.Distinct() : [];
 
     private IOperation? Bind(SyntaxNode block)
     {
