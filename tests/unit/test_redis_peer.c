@@ -232,9 +232,10 @@ static void oversized_reply_drops_the_connection(void **state)
     (void)state;
     memset(flood, 'x', sizeof flood);
     open_ready();
+    fx.opts.command_timeout_ms = 60000;
     send_acquire();
     reply("$500000000\r\n");
-    while (!fx.call.done && sent < 20000000) {
+    while (!fx.call.done && sent < 200000000) {
         ssize_t n = send(peer.fd, flood, sizeof flood, MSG_NOSIGNAL);
 
         sent += n > 0 ? (size_t)n : 0;
@@ -242,6 +243,27 @@ static void oversized_reply_drops_the_connection(void **state)
     }
     assert_true(fx.call.done);
     assert_int_equal(fx.state, PAWL_EPROTOCOL);
+}
+
+/* The reply to CLUSTER SLOTS if each slot is its own range, with a primary and five replicas. */
+static void largest_slot_map_is_parsed(void **state)
+{
+#define NODE "*4\r\n$8\r\n10.0.0.1\r\n:6379\r\n$2\r\nid\r\n*2\r\n$8\r\nhostname\r\n$1\r\na\r\n"
+    static const char header[] = "*16384\r\n";
+    static const char range[] = "*8\r\n:1\r\n:1\r\n" NODE NODE NODE NODE NODE NODE;
+    struct pawli_replies replies;
+    redisReply *slots = NULL;
+
+    (void)state;
+    assert_int_equal(pawli_replies_init(&replies), 0);
+    assert_int_equal(pawli_replies_feed(&replies, header, strlen(header)), 0);
+    for (int i = 0; i < 16384; i++) {
+        assert_int_equal(pawli_replies_feed(&replies, range, strlen(range)), 0);
+        assert_int_equal(pawli_replies_next(&replies, &slots), 0);
+    }
+    assert_true(slots != NULL && slots->elements == 16384);
+    freeReplyObject(slots);
+    pawli_replies_destroy(&replies);
 }
 
 static void unsolicited_reply_drops_the_connection(void **state)
@@ -675,6 +697,7 @@ int main(void)
         TEST(late_reply_is_never_read),
         TEST(malformed_reply_drops_the_connection),
         TEST(oversized_reply_drops_the_connection),
+        cmocka_unit_test(largest_slot_map_is_parsed),
         TEST(unsolicited_reply_drops_the_connection),
         TEST(some_errors_are_retried_once),
         TEST(readonly_drops_the_connection),

@@ -20,6 +20,8 @@ OWNERS = """SELECT string_agg(DISTINCT owner::regrole::text, ' ') FROM (
     UNION SELECT typowner FROM pg_type WHERE typnamespace = 'pawl'::regnamespace) o (owner)"""
 OWNS = "ALTER DATABASE @db OWNER TO @app"
 MAY_CREATE = "GRANT CREATE ON DATABASE @db TO @app"
+# Since PostgreSQL 16, NOINHERIT applies only to later memberships.
+NOINHERIT = "REVOKE @app FROM @old; ALTER ROLE @old NOINHERIT; GRANT @app TO @old"
 
 
 class Database:
@@ -115,8 +117,7 @@ def test_init_the_script_and_repairs_leave_nothing_to_a_login(db: Database) -> N
         f"{OWNS}; ALTER ROLE @old SUPERUSER",
         f"{OWNS}; ALTER ROLE @old CREATEROLE",
         f"{OWNS}; GRANT pg_read_server_files TO @old",
-        f"{OWNS}; GRANT CREATE ON DATABASE @db TO @old; REVOKE @app FROM @old;"
-        "ALTER ROLE @old NOINHERIT; GRANT @app TO @old",
+        f"{OWNS}; GRANT CREATE ON DATABASE @db TO @old; {NOINHERIT}",
     ],
 )
 def test_login_with_rights_of_its_own_shares_nothing(db: Database, setup: str) -> None:
@@ -128,10 +129,18 @@ def test_login_with_rights_of_its_own_shares_nothing(db: Database, setup: str) -
 
 
 def test_login_does_not_take_a_role_that_it_does_not_inherit(db: Database) -> None:
-    db.sql(f"{OWNS}; REVOKE @app FROM @old; ALTER ROLE @old NOINHERIT; GRANT @app TO @old")
+    db.sql(f"{OWNS}; {NOINHERIT}")
     try_lock(db.url("@old"), code=DENIED)
     try_lock(f"{db.url('@old')}&options=-c%20role%3D{db.prefix}app", code=0)
     assert db.sql(OWNERS) == "@app"
+
+
+def test_login_that_may_not_set_the_role_still_locks(db: Database) -> None:
+    if int(db.sql("SHOW server_version_num")) < 160000:
+        pytest.skip("needs PostgreSQL 16")
+    db.sql(f"{OWNS}; GRANT @app TO @old WITH SET FALSE")
+    try_lock(db.url("@old"), code=0)
+    assert db.sql(OWNERS) == "@old"
 
 
 def test_two_possible_owners_are_refused_with_a_fix_that_works(db: Database) -> None:
