@@ -220,11 +220,17 @@ struct pawl_report {
 /* Apply the stricter rules for production. For example, warn if TLS or a password is missing, or if
  * a safety check cannot be run. */
 #define PAWL_DIAGNOSE_PRODUCTION 2u
+/* Instead of running the checks, report one finding with the id "history" for each server. Its
+ * message is an opaque text that changes whenever the server may have lost writes that were newer
+ * than others which it still has, as in a failover or a restore. So if a lock still exists and the
+ * texts are those from before its grant, no later lock was lost. A server that cannot tell has no
+ * such finding, or one with PAWL_SEVERITY_SKIPPED. */
+#define PAWL_DIAGNOSE_HISTORY 4u
 
 /**
  * Check whether the store is configured safely for locks.
  *
- * @param flags           PAWL_DIAGNOSE_READ_ONLY and PAWL_DIAGNOSE_PRODUCTION, or 0.
+ * @param flags           PAWL_DIAGNOSE_* flags, or 0.
  * @param[out] ret_report Set on success. Free with pawl_report_free().
  * @return PAWL_OK whatever the findings are, or an error if no server could be checked.
  * @note Thread-safe. Checks: docs/production-checklist.md.

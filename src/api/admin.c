@@ -294,8 +294,9 @@ int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report
 {
     struct pawli_report *report;
     struct pawli_admin admin;
-    int rc = check_arguments(client, flags, PAWL_DIAGNOSE_READ_ONLY | PAWL_DIAGNOSE_PRODUCTION,
-                             ret_report);
+    int rc = check_arguments(
+        client, flags, PAWL_DIAGNOSE_READ_ONLY | PAWL_DIAGNOSE_PRODUCTION | PAWL_DIAGNOSE_HISTORY,
+        ret_report);
 
     if (rc < 0)
         return rc;

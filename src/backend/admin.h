@@ -69,6 +69,14 @@ void pawli_report_add(struct pawli_report *report, enum pawl_severity severity, 
 /* Reports a safety check that could not be run. In production mode this is a warning. */
 void pawli_report_unverified(struct pawli_report *report, const char *id, const char *setting);
 
+static inline bool pawli_report_wants_history(const struct pawli_report *report)
+{
+    return (report->flags & PAWL_DIAGNOSE_HISTORY) != 0;
+}
+
+/* Adds one server's finding for PAWL_DIAGNOSE_HISTORY. @text is "" if the server cannot tell. */
+void pawli_report_history(struct pawli_report *report, const char *text);
+
 /* In production mode, warns that anybody who reaches the store can use it. */
 void pawli_report_no_login(struct pawli_report *report);
 

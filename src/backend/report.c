@@ -80,6 +80,12 @@ void pawli_report_unverified(struct pawli_report *report, const char *id, const 
                      N_("cannot check %s"), setting);
 }
 
+void pawli_report_history(struct pawli_report *report, const char *text)
+{
+    pawli_report_add(report, *text != '\0' ? PAWL_SEVERITY_OK : PAWL_SEVERITY_SKIPPED, "history",
+                     NULL, "%s", text);
+}
+
 void pawli_report_no_login(struct pawli_report *report)
 {
     if ((report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0)

@@ -94,6 +94,8 @@ int pawli_file_read(struct pawli_file file, int64_t offset, void *ret_data, size
 int pawli_file_write(struct pawli_file file, int64_t offset, const void *data, size_t len);
 /* Flushes the file to the disk, and returns once its contents would survive a power failure. */
 int pawli_file_flush(struct pawli_file file);
+/* Returns when the file or its attributes last changed, in the system's own unit; 0 on an error. */
+int64_t pawli_file_changed_at(struct pawli_file file);
 
 /* Renames a file within @folder atomically. The file must be closed. If @new_name exists, POSIX
  * systems replace it, but Windows fails. */

@@ -267,6 +267,9 @@ int pawli_etcd_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     struct session s;
     uint64_t offset = 0;
 
+    /* A cluster that was restored from a snapshot can have the same id and term as before. */
+    if (pawli_report_wants_history(report))
+        return 0;
     session_open(&s, admin);
     if (s.error == 0)
         (void)read_offset(&s, &offset);

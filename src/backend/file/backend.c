@@ -576,6 +576,7 @@ struct admin_job {
     struct pawli_buf names; /* the lock names found so far, each with its NUL */
     char path[PAWLI_DETAIL_LEN];
     bool is_private;
+    int64_t created_at;
 
     struct file_store *store;
     struct pawli_timer timer;
@@ -700,6 +701,7 @@ static int check_folder(struct admin_job *job, struct pawli_folder *folder)
 
     (void)snprintf(job->path, sizeof job->path, "%s", folder->path);
     job->is_private = folder->is_private;
+    job->created_at = pawli_folder_created_at(folder);
     return rc;
 }
 
@@ -716,6 +718,10 @@ static int file_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 
     if (rc < 0)
         return rc;
+    if (pawli_report_wants_history(report)) {
+        pawli_report_history(report, job.created_at != 0 ? PAWLI_DECIMAL(job.created_at) : "");
+        return 0;
+    }
     if (looks_temporary(job.path))
         pawli_report_add(report, PAWL_SEVERITY_WARN, "folder",
                          N_("use a folder that nothing cleans, such as /var/lib/pawl"),

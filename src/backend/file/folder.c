@@ -473,6 +473,18 @@ int pawli_folder_join(struct pawli_folder *folder)
     return has_joined(folder) ? 0 : reserve_revisions(folder, 0, 0);
 }
 
+int64_t pawli_folder_created_at(const struct pawli_folder *folder)
+{
+    struct pawli_file clients;
+    int64_t changed_at;
+
+    if (pawli_file_open(folder->path, CLIENTS, false, &clients) != 0)
+        return 0;
+    changed_at = pawli_file_changed_at(clients);
+    pawli_file_close(&clients);
+    return changed_at;
+}
+
 int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor)
 {
     return reserve_revisions(folder, floor, floor);

@@ -123,6 +123,9 @@ int pawli_folder_check_room(struct pawli_folder *folder);
  * before a reboot. pawli_bucket_begin() calls this itself, unless the bucket file is missing and is
  * not to be created. */
 int pawli_folder_join(struct pawli_folder *folder);
+/* Returns a time that changes when the folder's files are replaced by a copy, or 0 if it is
+ * unknown. It is the change time of pawl-clients, which pawl never writes. */
+int64_t pawli_folder_created_at(const struct pawli_folder *folder);
 /* Makes the revisions, and so the fencing tokens, of all buckets that are created later greater
  * than `floor`. */
 int pawli_folder_raise_floor(struct pawli_folder *folder, int64_t floor);

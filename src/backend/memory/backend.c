@@ -526,8 +526,11 @@ static int memory_diagnose(struct pawli_admin *admin, struct pawli_report *repor
     bool production = (report->flags & PAWL_DIAGNOSE_PRODUCTION) != 0;
 
     (void)admin;
-    pawli_report_add(report, production ? PAWL_SEVERITY_FAIL : PAWL_SEVERITY_WARN, "guarantee",
-                     NULL, SCOPE);
+    if (pawli_report_wants_history(report))
+        pawli_report_history(report, "memory"); /* it can only lose all of its locks at once */
+    else
+        pawli_report_add(report, production ? PAWL_SEVERITY_FAIL : PAWL_SEVERITY_WARN, "guarantee",
+                         NULL, SCOPE);
     return 0;
 }
 

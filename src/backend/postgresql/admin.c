@@ -404,6 +404,23 @@ static void check_commit(struct session *s, struct pawli_report *report)
                          PAWLI_DECIMAL(recovery_left_s(s)));
 }
 
+/* Reports the server's start time, which differs after a failover or a restore of its files, and
+ * the file of pawl.entry, which differs after a restore of a dump. */
+static int report_history(struct session *s, struct pawli_report *report)
+{
+    int rc = run_statement(
+        s,
+        "SELECT pg_catalog.concat_ws(' ', pg_catalog.date_part('epoch', "
+        "pg_catalog.pg_postmaster_start_time())::numeric, "
+        "pg_catalog.pg_relation_filepath(pg_catalog.to_regclass('pawl.entry'))) AS history, "
+        "pg_catalog.pg_is_in_recovery() AS is_standby",
+        0, NULL);
+
+    if (rc == 0)
+        pawli_report_history(report, is_true(s, "is_standby") ? "" : text_of(s, "history"));
+    return rc;
+}
+
 /* Runs the checks of `pawl doctor`. A standby, an unsupported version and a lack of permissions
  * need no check here: the connection fails in those cases, and this function returns its error. */
 int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
@@ -413,6 +430,8 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     bool can_grant, lacks_standbys = false;
     int rc = session_open(&s, admin);
 
+    if (rc == 0 && pawli_report_wants_history(report))
+        return session_close(&s, report_history(&s, report));
     if (rc == 0)
         rc = run_statement(&s, pawli_pg_diagnose_sql, 0, NULL);
     if (rc < 0)

@@ -227,5 +227,5 @@ int pawli_zk_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct admin_task diagnosis = { .task.step = start_diagnosis, .report = report };
 
-    return run(admin, &diagnosis);
+    return pawli_report_wants_history(report) ? 0 : run(admin, &diagnosis);
 }

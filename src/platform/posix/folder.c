@@ -432,6 +432,19 @@ int pawli_file_flush(struct pawli_file file)
     return fsync((int)file.handle) == 0 ? 0 : result_of_errno();
 }
 
+#ifdef __APPLE__
+#define st_ctim st_ctimespec
+#endif
+
+int64_t pawli_file_changed_at(struct pawli_file file)
+{
+    struct stat st;
+
+    if (fstat((int)file.handle, &st) < 0)
+        return 0;
+    return st.st_ctim.tv_sec * INT64_C(1000000000) + st.st_ctim.tv_nsec;
+}
+
 int pawli_file_rename(const char *folder, const char *name, const char *new_name)
 {
     char path[PATH_MAX], new_path[PATH_MAX];

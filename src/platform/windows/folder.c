@@ -274,6 +274,15 @@ int pawli_file_flush(struct pawli_file file)
     return FlushFileBuffers(handle_of(file)) ? 0 : result_of_last_error();
 }
 
+int64_t pawli_file_changed_at(struct pawli_file file)
+{
+    FILE_BASIC_INFO info;
+
+    return GetFileInformationByHandleEx(handle_of(file), FileBasicInfo, &info, sizeof info)
+               ? info.ChangeTime.QuadPart
+               : 0;
+}
+
 int pawli_file_rename(const char *folder, const char *name, const char *new_name)
 {
     wchar_t path[PATH_LEN], new_path[PATH_LEN];

@@ -966,6 +966,39 @@ static void check_server(struct server *s)
         check_other_shards(s, &walk);
 }
 
+/* Reports the loaded INFO as a history. A restart changes the run id, and a failover the
+ * replication ID. The counters show what can remove keys from a running server, as DEBUG RELOAD
+ * does. */
+static void report_history(struct server *s)
+{
+    static const char *const counters[] = {
+        "evicted_keys:",         "cmdstat_flushall:calls=", "cmdstat_flushdb:calls=",
+        "cmdstat_swapdb:calls=", "cmdstat_debug:calls=",    "cmdstat_cluster|flushslot:calls=",
+    };
+    const char *run_id = info_text(s, "run_id:"), *replid = info_text(s, "master_replid:");
+    long long n_losses = 0;
+    char text[128] = "";
+
+    for (size_t i = 0; i < sizeof counters / sizeof counters[0]; i++)
+        n_losses += info_number(s, counters[i]);
+    if (*run_id != '\0' && *replid != '\0')
+        (void)snprintf(text, sizeof text, "%.40s %.40s %lld", run_id, replid, n_losses);
+    pawli_report_history(s->report, text);
+}
+
+static void report_histories(struct server *s)
+{
+    struct pawli_shard_walk walk = { 0 };
+
+    while (load_next_shard(s, &walk))
+        report_history(s);
+    if (s->session.is_sharded)
+        return;
+    load_info(s, SEND(s, "INFO", "ALL"));
+    if (s->session.error == 0)
+        report_history(s);
+}
+
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
@@ -979,7 +1012,10 @@ int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     while (error != PAWL_ECLOSED && error != PAWL_ENOMEM && pawli_session_next(&s.session)) {
         size_t n_before = report->result.n_findings;
 
-        check_server(&s);
+        if (pawli_report_wants_history(report))
+            report_histories(&s);
+        else
+            check_server(&s);
         checked_any |= report->result.n_findings > n_before;
         error = s.session.error;
         if (error != 0)
