@@ -22,7 +22,7 @@ def server():
 @pytest.fixture
 def client(server, request):
     """Its prefix would break SQL or a driver's placeholders, were names not encoded."""
-    with pawl.Client(server.url, prefix=f"{request.node.name}'%s\\:订单; ", wait=30) as client:
+    with pawl.Client(server.url, prefix=f"{request.node.name}'%s\\:订单 ;", wait=30) as client:
         yield client
 
 
