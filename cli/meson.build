@@ -41,7 +41,6 @@ cli_sources = cli_shared_sources + files(
   'cmd/verify.c',
   'common/hold_buckets.c',
   'common/lock_request.c',
-  'common/start_record.c',
   'common/turn.c',
   'run/child.c',
   'run/frontend.c',

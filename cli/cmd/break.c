@@ -19,7 +19,6 @@
 #include "cmd/commands.h"
 #include "common/lock_info.h"
 #include "common/options.h"
-#include "common/start_record.h"
 #include "output/format.h"
 #include "output/message.h"
 
@@ -32,8 +31,7 @@ struct break_command {
     const char *display_name;
     struct pawl_client *client;
     struct pawl_lock_info *snapshot;
-    struct pawl_lock_info *record; /* the start record of the lock in *snapshot, or NULL */
-    struct pawl_lock_info info;    /* a copy of *snapshot that lists only the holders to break */
+    struct pawl_lock_info info; /* a copy of *snapshot that lists only the holders to break */
     struct pawl_owner_info *selected[PAWL_INFO_LIST_MAX];
 };
 
@@ -234,44 +232,13 @@ static int break_holders(const struct break_command *b)
     return EXIT_NO;
 }
 
-static bool has_selected_owner(const struct break_command *b, const char *owner)
-{
-    for (size_t i = 0; i < b->info.holders_len; i++)
-        if (strcmp(b->selected[i]->owner, owner) == 0)
-            return true;
-    return false;
-}
-
-/* After the lock of @b was broken, also deletes its start record, which would still keep the job
- * from being repeated. With --token, it deletes only the record of that holder. */
-static int break_start_record(const struct break_command *b)
-{
-    struct break_command record = *b;
-
-    record.display_name = format_name(b->record->name, b->record->name_len);
-    record.info = *b->record;
-    record.info.holders = record.selected;
-    record.info.holders_len = 0;
-    for (size_t i = 0; i < b->record->holders_len; i++)
-        if (b->token == 0 || has_selected_owner(b, b->record->holders[i]->owner))
-            record.selected[record.info.holders_len++] = b->record->holders[i];
-    return break_holders(&record);
-}
-
 static int break_lock(struct break_command *b, const char *name)
 {
     int rc = pawl_inspect(b->client, name, &b->snapshot);
 
     b->display_name = format_name(name, strlen(name));
-    if (!is_failure(rc))
-        b->record = start_record_find(b->client, name);
-    if (rc == PAWL_ENOTLOCKED && b->record != NULL) {
-        b->snapshot = b->record;
-        b->record = NULL;
-        b->display_name = format_name(b->snapshot->name, b->snapshot->name_len);
-    } else if (rc != PAWL_OK) {
+    if (rc != PAWL_OK)
         return print_failure(b->display_name, rc);
-    }
     select_holders(b);
     if (b->info.holders_len == 0) {
         print_error(_("no holder has token %lld; nothing was done"), (long long)b->token);
@@ -283,9 +250,7 @@ static int break_lock(struct break_command *b, const char *name)
         return EXIT_USAGE;
     }
     rc = confirm(b);
-    if (rc == 0)
-        rc = break_holders(b);
-    return rc == 0 && b->record != NULL ? break_start_record(b) : rc;
+    return rc == 0 ? break_holders(b) : rc;
 }
 
 /* Opens the audit file, or exits if that fails. This happens first, so that no lock is broken
@@ -323,7 +288,6 @@ int command_break(int argc, char **argv)
     b.client = client_open_or_exit();
     rc = break_lock(&b, argv[optind]);
     pawl_lock_info_free(b.snapshot);
-    pawl_lock_info_free(b.record);
     pawl_client_close(b.client);
     return rc;
 }

@@ -18,7 +18,6 @@
 #include "cmd/commands.h"
 #include "common/lock_info.h"
 #include "common/options.h"
-#include "common/start_record.h"
 #include "output/format.h"
 #include "output/i18n.h"
 #include "output/message.h"
@@ -529,17 +528,6 @@ static void suggest_similar_name(const char *name, const char *full_name)
     pawl_client_close(client);
 }
 
-static void check_start_record(struct pawl_client *client, const char *name)
-{
-    struct pawl_lock_info *record = start_record_find(client, name);
-
-    if (record != NULL) {
-        report_add(LEVEL_INFO, "start-record", "%s", lone_start_record_text());
-        report_fix("%s", min_hold_text(name, record->holders[0]));
-    }
-    pawl_lock_info_free(record);
-}
-
 /* Runs all checks on the lock @name. With @has_symptom (the option --symptom), it adds hints that
  * are useful only if the user has seen a problem. */
 static void check_lock(struct pawl_client *client, const char *name, bool has_symptom)
@@ -556,7 +544,6 @@ static void check_lock(struct pawl_client *client, const char *name, bool has_sy
                    pawl_error_detail());
     } else if (rc == PAWL_ENOTLOCKED) {
         report_add(LEVEL_OK, pawl_result_name(rc), "%s: '%s'", result_text(rc), display_name);
-        check_start_record(client, name);
         suggest_similar_name(name, full_name);
     } else {
         check_expiry(info, display_name);

@@ -12,7 +12,6 @@
 #include "cmd/commands.h"
 #include "common/lock_info.h"
 #include "common/options.h"
-#include "common/start_record.h"
 #include "output/format.h"
 #include "output/message.h"
 #include "output/printable.h"
@@ -101,7 +100,6 @@ static void print_lock(const struct pawl_lock_info *info)
 int command_show(int argc, char **argv)
 {
     struct pawl_lock_info *info = NULL;
-    struct pawl_lock_info *record = NULL;
     struct pawl_client *client = NULL;
     int rc;
 
@@ -111,11 +109,6 @@ int command_show(int argc, char **argv)
     options_finish();
     client = client_open_or_exit();
     rc = pawl_inspect(client, argv[optind], &info);
-    /* After a crash, the start record of a job is all that is left of its minimum hold. */
-    if (rc == PAWL_ENOTLOCKED && (record = start_record_find(client, argv[optind])) != NULL) {
-        info = record;
-        rc = PAWL_OK;
-    }
     if (rc != PAWL_OK)
         rc = print_failure(format_name(argv[optind], strlen(argv[optind])), rc);
     else if (common_options.json)
@@ -124,9 +117,6 @@ int command_show(int argc, char **argv)
         print_lock(info);
     if (info != NULL && info->unconfirmed)
         print_notice("%s", unconfirmed_text(info));
-    if (record != NULL && !common_options.json)
-        (void)printf("\n%s\n%s\n", lone_start_record_text(),
-                     min_hold_text(argv[optind], record->holders[0]));
     pawl_lock_info_free(info);
     pawl_client_close(client);
     return rc;

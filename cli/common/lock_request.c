@@ -11,7 +11,6 @@
 
 #include "common/lock_info.h"
 #include "common/options.h"
-#include "common/start_record.h"
 #include "common/turn.h"
 #include "output/format.h"
 #include "output/message.h"
@@ -186,12 +185,6 @@ static bool may_retry(const struct lock_request *request)
            boot_ns() / NS_PER_MS < request->started_ms + NOT_READY_MAX_MS;
 }
 
-bool lock_request_may_retry(const struct lock_request *request, int result)
-{
-    return (result == PAWL_EBUSY || pawl_is_lost(result) || is_transient(result)) &&
-           (lock_request_remaining_ms(request) != 0 || may_retry(request));
-}
-
 /* Returns true if the lock's only holder is this request itself, as after a grant whose reply was
  * lost. With --owner that cannot be known, because other processes use the same owner. */
 static bool is_own_grant(const struct lock_request *request, const struct pawl_lock_info *info)
@@ -216,6 +209,14 @@ static void retry_without_competitor(struct lock_request *request)
     request->busy_reason = _("the store does not grant the lock, but shows no other holder");
     request->is_stuck = true;
     finish_request(request, PAWL_EBUSY, NULL);
+}
+
+static const char *min_hold_text(const char *name, const struct pawl_owner_info *holder)
+{
+    return format_text(
+        _("acquired on %s %s ago; its minimum hold ends in %s. To repeat the job now, first run: %s"),
+        holder->host, format_duration(holder->held_ms), format_duration(holder->remaining_ms),
+        hint_command("break", name));
 }
 
 static void finish_busy(struct lock_request *request, int result, const struct pawl_lock_info *info)

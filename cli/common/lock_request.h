@@ -119,8 +119,6 @@ void lock_request_tick(struct lock_request *request);
 
 /* Returns what is left of the wait timeout, or PAWL_FOREVER. */
 int64_t lock_request_remaining_ms(const struct lock_request *request);
-/* Returns true if @result may be temporary, and the request has time left for another attempt. */
-bool lock_request_may_retry(const struct lock_request *request, int result);
 
 /* Warns once, when @lock has used two thirds of its maximum hold. Returns the milliseconds until
  * then, or -1 if no warning is left. */

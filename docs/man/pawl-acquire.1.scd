@@ -26,7 +26,7 @@ The lock is not renewed. Prefer pawl run or pawl hold, which renew it.
 
 *--min-hold TIME*
 	Keep the lock at least this long; --wait defaults to 0. The time counts from the grant.
-	The minimum hold is applied at the release. Without a release, the lock ends with its lease.
+	The lock stays taken for that time even if its lease ends earlier.
 
 *--shared*
 	Acquire a shared (read) lock.

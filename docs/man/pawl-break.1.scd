@@ -35,8 +35,7 @@ The exit code is 1 if the lock is free, the token differs, or you decline.
 # NOTES
 
 One call sees the 100 oldest holders, and writes an audit record for each one that it breaks.
-A lock that is kept only for its minimum hold time is freed at once. The start record of
-pawl run --min-hold is deleted too, even if the lock itself is free.
+A lock that is kept only for its minimum hold time is freed at once.
 
 After --now, two processes may believe that they hold the lock until the old holder's next renewal.
 Only a resource that checks fencing tokens is safe during that time. The exit code is 251 if the

@@ -30,7 +30,7 @@ that the list may be incomplete. The exit code is still 0.
 
 - healthy: renewals are on time. The work may still be hung
 - fixed-lease: valid, and not renewed by design, as after *pawl-acquire*(1)
-- min-hold: released, but kept for its minimum hold time
+- min-hold: released or expired, but kept for its minimum hold time
 - foreign: not a pawl lock. A hash is listed only if its owner has Redisson's form, ID:THREAD
 - ending: within one lease of the end of its maximum hold time
 - revoked: *pawl-break*(1) has stopped the renewal

@@ -13,8 +13,7 @@ pawl show [OPTION...] NAME
 Show a lock's holder, fencing token, lease, renewal status and wait queue.
 If several processes share the holder's owner, one that renews the lock is shown.
 More callers can be waiting inside the processes that are in that queue.
-If the lock is free but has a start record from pawl run --min-hold, that record is shown.
-Otherwise, the exit code is 1 if the lock is free.
+The exit code is 1 if the lock is free.
 
 # EXAMPLES
 

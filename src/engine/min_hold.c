@@ -66,7 +66,10 @@ void pawli_min_hold_store(struct pawli_part *part,
                                 .token = lease->token,
                                 .lease_ms = part->lease_ms,
                                 .done = on_reply };
-    lease->requested_until_ns = MAX(lease->requested_until_ns, pawli_after_ns(part->lease_ms));
+    /* If this request takes effect but its reply is lost, the acquire fails. Only the release then
+     * removes the minimum hold, so it must be retried for that long. */
+    lease->requested_until_ns =
+        MAX(lease->requested_until_ns, pawli_after_ns(MAX(part->lease_ms, part->hold.min_hold_ms)));
     rc = part->client->backend->extend(part->client->store, &request->renewal);
     if (rc < 0)
         on_reply(&request->renewal, rc, 0, 0, NULL);

@@ -343,7 +343,7 @@ class Trial(contextlib.ExitStack):
             self.timeline.enter(delay_s, 0, getattr(self, event))
         self.timeline.run()
         accounts, problems = self.settle()
-        # A restart can lose start records, which the guarantees exclude.
+        # A restart can lose minimum holds, which the guarantees exclude.
         if problems or not self.has_min_hold or "restart" in events:
             return accounts, problems
         self.start_late_host()

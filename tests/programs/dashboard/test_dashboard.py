@@ -161,11 +161,8 @@ def test_modes_queue_and_metrics(redis, tmp_path):
             jobs.enter_context(job(redis.url, *arguments)).stdout.readline()
         jobs.enter_context(job(redis.url, "doc", "writer"))
         until(lambda: board.api("locks?contended=1")["matched"] == 1)
-        doc, pool, *finished = board.api("locks")["locks"]
-        # The page sorts by age, and these two ages differ by less than the error of their reads.
-        cron, record = sorted(finished, key=lambda lock: lock["name"])
+        doc, pool, cron = board.api("locks")["locks"]
         assert (cron["name"], cron["holders"][0]["state"]) == (r"cron\xff\n", "min-hold")
-        assert record["name"] == cron["name"] + ":pawl-started"
         assert (doc["mode"], len(doc["holders"])) == ("shared", 2)
         assert [(w["owner"][33:], w["mode"]) for w in doc["waiters"]] == [("writer", "exclusive")]
         assert (pool["mode"], pool["limit"]) == ("semaphore", 3)
@@ -192,7 +189,7 @@ def test_waiters_come_first_and_leaders_and_minimum_holds_last(redis, tmp_path, 
         page = board.api("locks")
         names = [lock["name"] for lock in page["locks"]]
         assert names[:3] == ["contended", "quiet", "relay"]
-        assert sorted(names[3:]) == ["finished", "finished:pawl-started"]
+        assert names[3:] == ["finished"]
         assert (page["totals"]["holders"], page["totals"]["longest_hold_name"]) == (3, "quiet")
         assert "relay" not in str(board.api("doctor"))
         assert "no maximum hold time" not in pawl(redis, "doctor", "relay").out
@@ -363,7 +360,6 @@ def test_both_servers_send_the_same_data(redis, tmp_path):
 
     with job(redis.url, "cron", "done", "--min-hold=5m") as process:
         process.communicate()
-    redis("DEL", "cron:pawl-started")  # as old as "cron", so two scans can order them differently
     add_foreign_locks(redis, 2)
     write_lock_of_newer_format(redis, "newer")
     with contextlib.ExitStack() as running:

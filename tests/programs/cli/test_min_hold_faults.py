@@ -1,9 +1,9 @@
 """Three hosts run one job with a minimum hold, and a fault hits each request of the first in turn.
 
-By default the trials use Redis. To run them on all stores, on Redis also after a crash has left a
-record behind, and on Redlock also with the record on only two of three nodes:
+By default the trials use Redis. To run them on all stores, and on Redlock also with the lock on only
+two of three nodes:
 
-    PAWL_ALL_START_FAULTS=1 TEST_JOBS=1 ./dev test --all programs/cli/test_start_record_faults.py
+    PAWL_ALL_START_FAULTS=1 TEST_JOBS=1 ./dev test --all programs/cli/test_min_hold_faults.py
 """
 
 import signal
@@ -20,12 +20,10 @@ from stores.base import signal_tree
 
 CASES = [("redis", "unused")]
 if RUNS_ALL:
-    CASES = [(name, "unused") for name in STORES] + [("redis", "crashed"), ("redlock", "two-nodes")]
+    CASES = [(name, "unused") for name in STORES] + [("redlock", "two-nodes")]
 MAX_HOLD_S = 600
-# How much of its maximum hold a job may lack: the time for its own requests on a busy machine. A
-# wait for another run's record takes longer in these trials.
+# How much of its maximum hold a job may lack: the time for its own requests on a busy machine.
 START_DELAY_MAX_S = 7
-ABANDONED_RECORD_S = 10
 
 
 class Mode(NamedTuple):
@@ -37,16 +35,11 @@ MODES = {"skip": Mode(["--on-busy", "skip"], 600), "wait": Mode(["--wait", "4m"]
 
 
 class Trial(start_faults.Trial):
-    record_suffix = ":pawl-started"
+    record_suffix = ""
 
     def __init__(self, store, mode, state, fault, position):
         super().__init__(store, state, fault, position)
         self.mode = mode
-
-    def run(self):
-        if self.state == "crashed":
-            self.leave_abandoned_record()
-        return super().run()
 
     def has_ended(self, host):
         return host.poll() is not None
@@ -60,14 +53,6 @@ class Trial(start_faults.Trial):
         outputs = [host.communicate(timeout=HANG_TIMEOUT_S) for host in self.hosts]
         self.starts = sorted(tuple(map(float, out.split())) for out, _ in outputs if out)
         self.exits = [(host.returncode, err) for host, (_, err) in zip(self.hosts, outputs)]
-
-    def leave_abandoned_record(self):
-        subprocess.run(
-            [PAWL, "acquire", f"--lease={ABANDONED_RECORD_S}s", self.record],
-            env=environment(self.store),
-            stdout=subprocess.DEVNULL,
-            check=True,
-        )
 
     def start_host(self, stack, network):
         options = [
@@ -95,9 +80,9 @@ class Trial(start_faults.Trial):
         starts = [start for start, _ in self.starts]
         if any(later < grant + self.mode.min_hold_s for grant, later in zip(grants, starts[1:])):
             yield "the job started twice within its minimum hold"
-        # In the other mode, the record may have ended by now.
+        # In the other mode, the minimum hold may have ended by now.
         if starts and self.mode is MODES["skip"] and self.has_minority_record:
-            yield "the job started with its record on a minority of the nodes"
+            yield "the job started with its minimum hold on a minority of the nodes"
         was_reported = any(code != 0 and message for code, message in self.exits)
         if not starts and not self.was_killed and not was_reported:
             yield "the job did not start, and no host said so"
