@@ -71,7 +71,7 @@ def test_outage_at_the_end_of_the_job_does_not_repeat_it(redis):
 
 @pytest.mark.parametrize("command", ["acquire", "hold"])
 def test_minimum_hold_of_a_script_needs_no_release(redis, command):
-    options = ["--for-pid", str(os.getpid())] if command == "hold" else []
+    options = ["--no-stop", "--for-pid", str(os.getpid())] if command == "hold" else []
     with started(redis, command, *options, "--lease", "4s", "--min-hold", "1h", "k") as holder:
         assert holder.stdout.readline()
         holder.kill()
