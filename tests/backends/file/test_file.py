@@ -177,12 +177,13 @@ def test_write_that_ends_after_any_byte_leaves_the_holder_its_lock(store):
 
 
 def test_full_disk_gives_a_clear_error(store):
-    script = """mount -t tmpfs -o size=64k tmpfs "$0" && "$1" acquire k >/dev/null || exit
+    script = """mount -t tmpfs -o size=64k tmpfs "$0" || exit
+                "$1" acquire --lease 30s k >/dev/null || exit
                 cat /dev/zero >"$0/filler" 2>/dev/null
-                "$1" acquire --wait 0 other; echo $?
-                "$1" acquire --wait 0 k; echo $?
+                "$1" acquire --lease 30s --wait 0 other; echo $?
+                "$1" acquire --lease 30s --wait 0 k; echo $?
                 rm "$0/filler"
-                "$1" acquire --wait 0 other >/dev/null; echo $?"""
+                "$1" acquire --lease 30s --wait 0 other >/dev/null; echo $?"""
     skip_unless_permitted(*PRIVATE_MOUNTS, "mount", "-t", "tmpfs", "tmpfs", str(store.folder))
     done = run(store, *PRIVATE_MOUNTS, "sh", "-c", script, store.folder, PAWL)
     assert list(map(int, done.out.split())) == [REFUSED, BUSY, 0], done
