@@ -120,7 +120,7 @@ public enum LockHolderState
     FixedLease,
 
     /// <summary>
-    /// The holder has released the lock, but the lock stays taken until its minimum hold time has passed.
+    /// The holder has released the lock or crashed, but the lock stays taken until its minimum hold time has passed.
     /// </summary>
     MinHold,
 

@@ -48,8 +48,7 @@ public sealed record LockRequest
     /// <summary>The lock stays taken for this long after the grant, even if it is released: up to 30 days.</summary>
     /// <remarks>
     /// Use it to reject duplicate requests. It changes the default wait timeout to zero, because a duplicate that
-    /// waited until the minimum hold time had passed would get the lock and run. If the holder crashes instead of
-    /// releasing, the lock ends with its lease.
+    /// waited until the minimum hold time had passed would get the lock and run. It also outlasts a crash.
     /// </remarks>
     public TimeSpan? MinHold { get; init => field = DurationRange.MinHold.Check(value); }
 

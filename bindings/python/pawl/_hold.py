@@ -118,7 +118,7 @@ class Hold:
         unless it was created with outlast_transaction=False.
 
         If the store does not confirm the release, it is retried in the background, and logged if
-        that fails too. So a normal return does not prove that min_hold was stored.
+        that fails too.
 
         Raises:
             LockLost: The lock was lost, or reached its maximum hold time, before the release.
