@@ -595,8 +595,11 @@ int64_t warn_before_max_hold(struct lock_request *request, struct pawl_lock *loc
     return -1;
 }
 
-const char *loss_text(const struct pawl_lock *lock, int result)
+const char *loss_text(struct pawl_lock *lock, int result)
 {
+    if ((result == PAWL_ELOST_UNREACHABLE || result == PAWL_ELOST_EXPIRED) &&
+        pawl_lock_renewal_error(lock) < 0)
+        return format_text("%s (%s)", result_text(result), pawl_error_detail());
     if (exit_code_for(result) != EXIT_MAX_HOLD)
         return result_text(result);
     return format_text(_("the maximum hold of %s is reached; for longer work, raise --max-hold"),

@@ -123,8 +123,8 @@ int64_t lock_request_remaining_ms(const struct lock_request *request);
 /* Warns once, when @lock has used two thirds of its maximum hold. Returns the milliseconds until
  * then, or -1 if no warning is left. */
 int64_t warn_before_max_hold(struct lock_request *request, struct pawl_lock *lock);
-/* Returns a message that explains why @lock has ended. It is result_text(@result), or advice on
- * --max-hold if the maximum hold time was the cause. */
-const char *loss_text(const struct pawl_lock *lock, int result);
+/* Returns a message that explains why @lock has ended. It is result_text(@result) with the reason
+ * why renewals have failed, or advice on --max-hold if the maximum hold time was the cause. */
+const char *loss_text(struct pawl_lock *lock, int result);
 
 #endif

@@ -10,8 +10,6 @@
 #include <pawl_admin.h>
 
 #include "common/lock_request.h"
-#include "output/format.h"
-#include "output/message.h"
 #include "sys/clock.h"
 
 /* No event reports a step of the wall clock, or the renewal that confirms the lock afterwards. So
@@ -86,25 +84,6 @@ int64_t lease_watch_time_left_ms(const struct lease_watch *w)
     return has_fixed_lease(w) && (left == PAWL_UNLIMITED || lease < left) ? lease : left;
 }
 
-static void on_renewal_diagnosed(void *arg, int result, struct pawl_lock_info *info)
-{
-    struct lease_watch *w = arg;
-
-    w->renewal_error = NULL;
-    if (is_failure(result) && pawl_error_detail()[0] != '\0')
-        w->renewal_error = format_text("%s", pawl_error_detail());
-    pawl_lock_info_free(info);
-}
-
-const char *lease_watch_explain(const struct lease_watch *w, int result)
-{
-    const char *reason = loss_text(w->lock, result);
-
-    if (result == PAWL_ELOST_UNREACHABLE && w->renewal_error != NULL)
-        return format_text("%s (%s)", reason, w->renewal_error);
-    return reason;
-}
-
 static uint64_t count_renewals(const struct lease_watch *w)
 {
     struct pawl_stats stats = { .size = sizeof stats };
@@ -142,13 +121,6 @@ int lease_watch_check(struct lease_watch *w, int64_t now_ns, int64_t *ret_next_n
         return result;
     if (now_ns >= w->valid_until_ns - shutdown_ns)
         return expiry_reason(w, shutdown_ns);
-    /* When a renewal becomes overdue, query the store once. If the lock is then lost, the message
-     * can quote that query's error as the cause. */
-    if (now_ns >= overdue_ns && !w->renewal_overdue) {
-        w->renewal_error = NULL;
-        (void)pawl_inspect_async(w->request->client, w->request->args->name, on_renewal_diagnosed,
-                                 w);
-    }
     w->renewal_overdue = now_ns >= overdue_ns;
     *ret_next_ns = w->renewal_overdue ? w->valid_until_ns - shutdown_ns : overdue_ns;
     warn_in_ms = warn_before_max_hold(w->request, w->lock);

@@ -22,7 +22,6 @@ struct lease_watch {
     int64_t step_ns;           /* when that end last moved earlier, as after a clock step */
     uint64_t renewals_at_step; /* the number of successful renewals at that time */
     bool renewal_overdue;
-    const char *renewal_error; /* why the renewal is overdue, or NULL if that is unknown */
 };
 
 /* Starts watching @lock, which @request has acquired. */
@@ -32,8 +31,6 @@ int64_t lease_watch_read(struct lease_watch *w, int64_t now_ns);
 /* Returns PAWL_OK and the time of the next check if the work may continue. Otherwise returns why it
  * must stop: PAWL_EXPIRING or a PAWL_ELOST_* value. */
 int lease_watch_check(struct lease_watch *w, int64_t now_ns, int64_t *ret_next_ns);
-/* Returns a message that explains a result of lease_watch_check(). */
-const char *lease_watch_explain(const struct lease_watch *w, int result);
 
 /* Returns how long the work may run before it receives SIGTERM, or PAWL_UNLIMITED. */
 int64_t lease_watch_time_left_ms(const struct lease_watch *w);

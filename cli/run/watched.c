@@ -145,7 +145,7 @@ static bool await_or_kill(struct watched *w, struct foreign_tree *tree)
 
 bool watched_stop(struct watched *w, int result)
 {
-    const char *reason = lease_watch_explain(&w->lease, result);
+    const char *reason = loss_text(w->lease.lock, result);
     struct foreign_tree tree;
     struct process root;
     bool is_stopped;

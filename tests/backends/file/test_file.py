@@ -207,6 +207,14 @@ def test_doctor_reports_a_full_disk(store, is_used, fill):
     assert ("No space left" in report, "writable" in report) == (is_full, not is_full), report
 
 
+def test_run_names_why_its_renewals_failed(store):
+    """The job keeps its supervisor from writing files. Reads still succeed."""
+    script = "prlimit --pid $PPID --fsize=1 && sleep 60"
+    assert (
+        "File too large" in pawl(store, "run", "--lease", "3s", "k", "--", "sh", "-c", script).err
+    )
+
+
 DAMAGES = {
     "emptied": lambda data: b"",
     "zeroed": lambda data: bytes(len(data)),
