@@ -205,6 +205,16 @@ def test_job_that_is_overdue_and_then_fails(deployment, redis):
     deployment.await_clear()
 
 
+def test_job_whose_name_another_application_uses_fails(deployment, redis, tmp_path):
+    (tmp_path / "shift").write_text("10")  # the other application's clock is ahead, so it wins
+    other = [*dotnet_sdk.host_command(), "--Job=lock:sales-report", "--Cron=* * * * *"]
+    with running_app(other, redis, tmp_path / "other.log", cwd=tmp_path):
+        app = deployment.start_app(redis)
+        deployment.start_prometheus()
+        deployment.await_firing("PawlJobFailed")
+    assert n_logged("a different job with the same name has taken that run: TestHost/Job", app)
+
+
 def test_job_without_an_instance_is_overdue(deployment, redis):
     app = deployment.start_app(redis)
     deployment.start_prometheus()

@@ -38,4 +38,21 @@ internal static partial class JobLog
     [LoggerMessage(49, LogLevel.Warning, "Job {LockName} skips its runs before {DueTime:yyyy-MM-dd HH:mm:ss zzz} on this instance,"
         + " because the clock has gone back. To resume them, restart the application")]
     public static partial void JobClockWentBack(this ILogger logger, string lockName, DateTimeOffset dueTime);
+
+    [LoggerMessage(50, LogLevel.Error, "Job {LockName} does not start {JobType} for its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz},"
+        + " because a different job with the same name has taken that run: {OtherJob} on {OtherHost}. Give each job its own name."
+        + " If the class was only renamed or moved, no run is lost, and this error ends with the deployment")]
+    public static partial void JobNameConflict(
+        this ILogger logger, string lockName, string jobType, DateTimeOffset dueTime, string otherJob, string otherHost);
+
+    [LoggerMessage(51, LogLevel.Warning, "Job {LockName} may have missed its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}: {Reason}")]
+    public static partial void JobMayHaveMissed(this ILogger logger, string lockName, DateTimeOffset dueTime, string reason);
+
+    [LoggerMessage(52, LogLevel.Warning, "Job {LockName} cannot use its checkpoint in the store, so a run that is due during a"
+        + " restart may be missed")]
+    public static partial void JobCheckpointFailed(this ILogger logger, Exception error, string lockName);
+
+    [LoggerMessage(53, LogLevel.Information, "Job {LockName} catches up on its run of {DueTime:yyyy-MM-dd HH:mm:ss zzz}, which no"
+        + " instance has started")]
+    public static partial void JobStartsLate(this ILogger logger, string lockName, DateTimeOffset dueTime);
 }

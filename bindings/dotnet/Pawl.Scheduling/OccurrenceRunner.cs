@@ -20,7 +20,7 @@ namespace Pawl.Scheduling;
 /// <item>An instance that has seen no record by the deadline reports the occurrence as missed.</item>
 /// </list>
 /// </remarks>
-internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, Occurrence occurrence)
+internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, Occurrence occurrence, CheckpointWriter checkpoint)
 {
     // Wait for a lock in steps of at most LongestWait, with RetryDelay between them. An acquire reports why it failed
     // only at its timeout, so one long wait could not log why the job is delayed.
@@ -35,6 +35,10 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
     private readonly StartRecord record = new(services.Locks, occurrence.StartRecord);
     private readonly CancellationTokenSource startedElsewhere = new();
     private bool hasStarted;
+
+    // The class that has started this run, if it is not this job's class. That may also be this job before or after it
+    // was renamed, so running this class too could repeat the run.
+    private string? OtherJob => schedule.Identity.OtherJobOf(record.OtherAuthor);
 
     private TimeSpan TimeLeft => occurrence.Deadline - services.Time.GetUtcNow();
 
@@ -55,14 +59,19 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         catch (Exception error)
         {
             // A run that this instance has recorded but not started fails too, because the other instances skip it.
-            if (hasStarted || (record.MayBeOwn && !startedElsewhere.IsCancellationRequested))
+            if (hasStarted || OtherJob is not null || (record.MayBeOwn && !startedElsewhere.IsCancellationRequested))
                 services.Metrics.CountFailure(schedule);
             if (hasStarted)
                 logger.JobFailed(error, schedule.Name, occurrence.Due);
+            else if (OtherJob is { } otherJob)
+                logger.JobNameConflict(schedule.Name, schedule.Identity.Name, occurrence.Due, otherJob, record.OtherAuthor!.Host);
             else if (startedElsewhere.IsCancellationRequested)
                 logger.JobStartedElsewhere(schedule.Name, occurrence.Due);
             else
                 logger.JobMissed(schedule.Name, occurrence.Due, stopping.IsCancellationRequested ? "this instance is stopping" : error.Message);
+            // A run that the shutdown has prevented stays open, so that the next instance can start it late.
+            if (!stopping.IsCancellationRequested)
+                checkpoint.AdvanceTo(occurrence.Next);
         }
         await ended.CancelAsync();
         await polling.ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
@@ -88,7 +97,9 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         var author = await record.ReadAuthorAsync(cancellationToken);
         if (author == Author.AnotherInstance)
         {
-            services.Metrics.RecordStart(schedule, occurrence);
+            if (OtherJob is null)
+                services.Metrics.RecordStart(schedule, occurrence);
+            checkpoint.AdvanceTo(occurrence.Next);
             await startedElsewhere.CancelAsync();
         }
         return author;
@@ -145,6 +156,7 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
         hasStarted = true;
         logger.JobStarting(schedule.Name, occurrence.Due);
         services.Metrics.RecordStart(schedule, occurrence);
+        checkpoint.AdvanceTo(occurrence.Next);
         // Warn as soon as the shutdown begins. By default, Docker and Kubernetes kill the process before the host's
         // shutdown timeout.
         using var onStopping = stopping.Register(() => logger.JobDelaysShutdown(schedule.Name, occurrence.Due));

@@ -1,3 +1,5 @@
+using System.Globalization;
+using System.Security.Cryptography;
 using System.Text;
 using System.Text.RegularExpressions;
 using Cronos;
@@ -23,6 +25,9 @@ internal sealed record Occurrence(DateTimeOffset Due, DateTimeOffset Next, LockR
     /// </summary>
     public DateTimeOffset RecordDeadline => Due + StartRecord.MinHold!.Value / 2;
 
+    /// <summary>Until when the start record lasts, less a margin for the time that it takes to read it.</summary>
+    public DateTimeOffset RecordExpiry => Due + StartRecord.MinHold!.Value * 0.75;
+
     /// <summary>When the instances stop trying to start the occurrence.</summary>
     public DateTimeOffset Deadline => Next < RecordDeadline ? Next : RecordDeadline;
 }
@@ -46,7 +51,7 @@ internal sealed partial class Schedule
                 $"The name '{Printable.Escape(name)}' must have at most {MaxNameBytes} bytes, and not start with 'pawl:'.", nameof(name));
         if (options.MinHold < TimeSpan.FromSeconds(1))
             throw new ArgumentException($"MinHold of job '{Printable.Escape(name)}' is {options.MinHold}, but must be at least 1 s.");
-        (JobType, Name, Options) = (jobType, name, options);
+        (JobType, Name, Options, Identity) = (jobType, name, options, new(jobType));
         var fields = cron.Split([' ', '\t'], StringSplitOptions.RemoveEmptyEntries);
         if (fields is [.., "?", _, var weekdays] && fields.Length <= 6 && NumericWeekday().IsMatch(weekdays))
         {
@@ -57,6 +62,7 @@ internal sealed partial class Schedule
         try
         {
             expression = CronExpression.Parse(cron, fields.Length == 6 ? CronFormat.IncludeSeconds : CronFormat.Standard);
+            RefuseDayWithWeekday(cron, fields);
             // Compute one occurrence now, so that an impossible date or an invalid hold time throws at registration.
             After(DateTimeOffset.UnixEpoch);
         }
@@ -65,11 +71,36 @@ internal sealed partial class Schedule
             throw new ArgumentException($"The schedule '{cron}' of job '{Printable.Escape(name)}' is invalid. {error.Message} A schedule has"
                 + " five fields, such as '0 2 * * *', or six that begin with the second. A field for the year is not supported.", nameof(cron), error);
         }
+        // Each schedule has its own checkpoint. Otherwise a changed schedule would catch up on a run that was never due,
+        // and a longer MinHold would trust start records that have expired.
+        var settings = string.Create(CultureInfo.InvariantCulture, $"{string.Join(' ', fields)}\n{options.TimeZone.Id}\n{options.MinHold?.Ticks}");
+        CheckpointLock = new($"{name}:next-{Hash(settings)}") { MinHold = Checkpoint.Lifetime, MaxHold = Timeout.InfiniteTimeSpan, Reentrant = false };
     }
 
     public Type JobType { get; }
     public string Name { get; }
     public ScheduledJobOptions Options { get; }
+    public JobIdentity Identity { get; }
+
+    /// <summary>The lock whose label is the job's <see cref="Checkpoint"/>.</summary>
+    public LockRequest CheckpointLock { get; }
+
+    /// <summary>Returns 8 hex digits that are the same in every process.</summary>
+    public static string Hash(string text) => Convert.ToHexString(SHA256.HashData(Encoding.UTF8.GetBytes(text)), 0, 4);
+
+    /// <summary>
+    /// Returns the occurrences from <paramref name="first"/> up to <paramref name="now"/> whose start records cannot
+    /// have expired yet, oldest first.
+    /// </summary>
+    public IEnumerable<Occurrence> Recent(DateTimeOffset now, DateTimeOffset? first)
+    {
+        var oldest = now - (Options.MinHold ?? Hour);
+        for (var each = After(first > oldest ? first.Value.AddTicks(-1) : oldest); each.Due <= now; each = After(each.Due))
+        {
+            if (now < each.RecordExpiry)
+                yield return each;
+        }
+    }
 
     public Occurrence After(DateTimeOffset time)
     {
@@ -82,12 +113,28 @@ internal sealed partial class Schedule
             // hold time could end it during that wait.
             MaxHold = Timeout.InfiniteTimeSpan,
             Reentrant = false,
+            Label = Identity.Label,
         };
         // By default, a run may last until the occurrence after the next one. Twice the time to the next occurrence
         // would be too long before a gap in the schedule. For a job that runs hourly in office hours, a run that hangs
         // on Friday evening would keep the lock until about Wednesday night.
         var maxHold = Options.MaxHold ?? Clamp(DueAfter(next) - due, Hour, LongestHold);
         return new(due, next, record, new(Name) { MaxHold = maxHold });
+    }
+
+    /// <summary>Unix cron runs such a job on days that match either field, but Cronos only on days that match both.</summary>
+    private void RefuseDayWithWeekday(string cron, string[] fields)
+    {
+        if (fields is not [.. var time, var day, var month, var weekday] || IsAny(day) || IsAny(weekday))
+            return;
+        var prefix = string.Join(' ', time);
+        throw new ArgumentException(
+            $"The schedule '{cron}' of job '{Printable.Escape(Name)}' is ambiguous, because it restricts both the day of the month and the"
+            + $" weekday. To run on days that match either, as in Unix cron, register two jobs: '{prefix} {day} {month} *' and"
+            + $" '{prefix} * {month} {weekday}'. For a day such as the first Friday of the month, write '{prefix} * {month} FRI#1'."
+            + " For other days that match both, keep one field, and let the job check run.DueTime.", nameof(cron));
+
+        static bool IsAny(string field) => field is "*" or "?" or "*/1";
     }
 
     /// <summary>

@@ -15,9 +15,10 @@ public static class ScheduledJobExtensions
     /// </summary>
     /// <remarks>
     /// <para>
-    /// A run starts late if the previous run has not ended, or if the store is unavailable. It is logged as missed if
-    /// it has not started when the next run is due, or after half of <see cref="ScheduledJobOptions.MinHold"/>. A run
-    /// that has started is never retried. The clock is the registered <see cref="TimeProvider"/>, if there is one.
+    /// A run starts late if the previous run has not ended, if the store is unavailable, or after a restart of the
+    /// application during which the store has provably kept its data. It is logged as missed if it has not started when
+    /// the next run is due, or after half of <see cref="ScheduledJobOptions.MinHold"/>. A run that has started is never
+    /// retried. The clock is the registered <see cref="TimeProvider"/>, if there is one.
     /// </para>
     /// <para>
     /// If the store does not support a minimum hold time, the host fails at start-up. A store outage does not prevent
@@ -27,12 +28,12 @@ public static class ScheduledJobExtensions
     /// <typeparam name="TJob">The job. Unless it is registered already, it becomes a scoped service.</typeparam>
     /// <param name="services">The application's services. <c>AddPawl</c> must be called on them too.</param>
     /// <param name="name">
-    /// The job's lock name: up to 480 UTF-8 bytes. Each run also takes a second lock, whose name is this name followed
-    /// by the due time.
+    /// The job's lock name: up to 480 UTF-8 bytes. No other job in the store may have it, not even in another
+    /// application. The job also takes locks whose names begin with this name and a colon.
     /// </param>
     /// <param name="cron">
     /// A cron expression with five fields, such as <c>"0 2 * * *"</c>, or with six, of which the first is the second.
-    /// The default time zone is UTC.
+    /// It may restrict the day of the month or the weekday, but not both. The default time zone is UTC.
     /// </param>
     /// <param name="configure">Sets the time zone, the hold times or the provider.</param>
     /// <exception cref="ArgumentException">The name, the expression or an option is invalid.</exception>

@@ -13,7 +13,7 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
 {
     // The store and lock name under which to read the record. A decorator of ILockProvider can rename a lock or choose
     // its store, so with a decorator this is null until the result of an acquire reveals them.
-    private volatile Location? location = locks is LockProvider store ? new(store, request.ToString()) : null;
+    private volatile LockLocation? location = locks is LockProvider store ? new(store, request.ToString()) : null;
 
     // The grant with which this instance last wrote the record, to tell its own record from another instance's.
     private volatile Grant? written;
@@ -36,6 +36,9 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     /// this instance is responsible for the run.
     /// </summary>
     public bool MayBeOwn => written is not null;
+
+    /// <summary>The record's holder, once <see cref="ReadAuthorAsync"/> has returned <c>AnotherInstance</c>.</summary>
+    public LockHolder? OtherAuthor { get; private set; }
 
     /// <summary>
     /// Reserves the run for this instance, by acquiring the record's lock without a minimum hold time.
@@ -114,7 +117,10 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
                 return info.IsUnconfirmed || own.IsRevoked ? Author.ThisInstanceUnconfirmed : Author.ThisInstance;
             if (info.IsUnconfirmed)
                 doubtfulRecord = holder;
-            return info.IsUnconfirmed || PrecedesOwnRecord(holder) ? Author.Nobody : Author.AnotherInstance;
+            if (info.IsUnconfirmed || PrecedesOwnRecord(holder))
+                return Author.Nobody;
+            OtherAuthor = holder;
+            return Author.AnotherInstance;
         }
         catch (PawlException)
         {
@@ -126,8 +132,6 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     // A late reply can show a record that was deleted before this instance wrote its own. If this instance then gave
     // up, nobody would run the job.
     private bool PrecedesOwnRecord(LockHolder other) => other.FencingToken < written?.Token;
-
-    private sealed record Location(LockProvider Store, string Name);
 
     private sealed record Grant(string Owner, long Token, bool IsRevoked = false);
 }

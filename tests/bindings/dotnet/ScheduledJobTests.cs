@@ -245,7 +245,9 @@ public sealed class ScheduledJobTests : IAsyncDisposable
 
     private Task OnGrantAsync(LockRequest request)
     {
-        granted.Enqueue(request);
+        // Leave out the checkpoint, and the look at earlier runs that follows the start of the host.
+        if (request.Names[0] is "k" or StartRecord)
+            granted.Enqueue(request);
         return request is { Names: [StartRecord], MinHold: not null } && Interlocked.Exchange(ref afterRecordGrant, null) is { } fault ? fault() : Task.CompletedTask;
     }
 

@@ -19,8 +19,9 @@ builder.Services.AddKeyedPawl("second", settings.GetConnectionString("Redis"));
 if (settings["Cron"] is { } cron)
 {
     builder.Services.AddSingleton<TimeProvider>(new ShiftedClock(settings.GetValue<double>("Skew")));
-    builder.Services.AddLeaderService<Leader>("leader", options => options.Provider = "second");
-    builder.Services.AddScheduledJob<Job>("job", cron, options =>
+    if (settings.GetValue("HasLeader", true))
+        builder.Services.AddLeaderService<Leader>("leader", options => options.Provider = "second");
+    builder.Services.AddScheduledJob<Job>(settings["Job"] ?? "job", cron, options =>
         (options.Provider, options.TimeZone) = ("second", TimeZoneInfo.FindSystemTimeZoneById("Europe/Berlin")));
 }
 
