@@ -2,7 +2,7 @@ namespace Pawl.Scheduling;
 
 /// <summary>
 /// The record in the store that some instance has started the run of one due time. It is a lock, named after the job
-/// and that time, which has been released but stays taken for its minimum hold time.
+/// and that time, which has been released or has outlived its lease, but stays taken for its minimum hold time.
 /// </summary>
 /// <remarks>
 /// The lock is first acquired without a minimum hold, as a reservation. An instance that gives up after that leaves no
@@ -69,17 +69,19 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
     /// that only the minimum hold keeps the lock.
     /// </summary>
     /// <returns>
-    /// Whether the store has confirmed both releases, and that the owner has no hold left. If not, the lock may expire
-    /// with its lease and leave no record, so the job must not start yet.
+    /// Whether the store has confirmed both releases, and that the owner has no hold left. If not, the other
+    /// instances may not see a record, so the job must not start yet.
     /// </returns>
     public async Task<bool> WriteAsync(ILockHandle reservation, CancellationToken cancellationToken)
     {
+        // The re-entry can leave a record even if it throws, because the store saves the minimum hold time before it
+        // replies. This instance must not take that record for another instance's.
+        NoteGrant(LockHandle.Of(reservation));
         var reentry = await locks.TryAcquireAsync(request with { Owner = reservation.Owner }, TimeSpan.Zero, cancellationToken)
             ?? throw new LockBusyException($"lock '{request}' was lost, or a decorator of ILockProvider does not pass on LockRequest.Owner");
         // An element is null if the provider is a mock. Its release then counts as confirmed.
         LockHandle?[] handles = [LockHandle.Of(reentry), LockHandle.Of(reservation)];
-        if (handles[0] is { } granted)
-            (location, written) = (new(granted.Provider, granted.Name), new(granted.Owner.ToString(), granted.FencingToken));
+        NoteGrant(handles[0]);
         await Task.WhenAll(reentry.DisposeAsync().AsTask(), reservation.DisposeAsync().AsTask());
         return handles.All(handle => handle?.IsReleaseConfirmed != false)
             && handles.Any(handle => handle?.HasReleasedLastHold != false);
@@ -127,6 +129,12 @@ internal sealed class StartRecord(ILockProvider locks, LockRequest request)
             // The error need not be reported here: the acquire of the same lock gets it too, and logs it.
             return Author.Nobody;
         }
+    }
+
+    private void NoteGrant(LockHandle? granted)
+    {
+        if (granted is not null)
+            (location, written) = (new(granted.Provider, granted.Name), new(granted.Owner.ToString(), granted.FencingToken));
     }
 
     // A late reply can show a record that was deleted before this instance wrote its own. If this instance then gave

@@ -18,6 +18,7 @@ public sealed class ScheduledJobTests : IAsyncDisposable
     private readonly MeterListener listener = new();
     private readonly WebApp app;
     private Func<CancellationToken, Task> work = _ => Task.CompletedTask;
+    private Action<LockRequest>? beforeRecordGrant;
     private Func<Task>? afterRecordGrant;
     private string suffix = "";
     private int runs;
@@ -98,6 +99,18 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         await Eventually(() => app.Log.Named("JobDelayed").Any() || Outcome is not null);
         Assert.Equal(0, runs);
         await leftOver!.DisposeAsync();
+        await ExpectAsync("JobFinished", runs: 1);
+    }
+
+    [Fact]
+    public async Task ARecordFromAnAcquireThatThrewIsStillTheInstancesOwn()
+    {
+        beforeRecordGrant = request =>
+        {
+            app.Locks.Acquire(request).Dispose();
+            throw new LockStoreException("the reply was lost") { IsTransient = true };
+        };
+        await BecomeDueAsync();
         await ExpectAsync("JobFinished", runs: 1);
     }
 
@@ -240,8 +253,12 @@ public sealed class ScheduledJobTests : IAsyncDisposable
         });
     }
 
-    private LockRequest Rename(LockRequest request) =>
-        suffix == "" ? request : request with { Names = [request + suffix] };
+    private LockRequest Rename(LockRequest request)
+    {
+        if (request is { Names: [StartRecord], MinHold: not null })
+            Interlocked.Exchange(ref beforeRecordGrant, null)?.Invoke(request);
+        return suffix == "" ? request : request with { Names = [request + suffix] };
+    }
 
     private Task OnGrantAsync(LockRequest request)
     {
