@@ -207,7 +207,7 @@ def test_own_record_on_a_minority_of_redlock_nodes_is_written_again(application)
         with Trap(first.port, release_with(MIN_HOLD_S), lose_first_node) as link:
             url = store.url_for([link.port, second.port, third.port])
             assert application.start("job", url).wait() == ("JobFinished", 1)
-        assert link.is_down and count_nodes_with_record(store) == 2
+        assert link.is_down and all(node("TTL", RECORD) > LEASE_S for node in (second, third))
 
 
 def test_own_record_is_kept_if_the_redlock_is_shown_as_free(application):
