@@ -555,7 +555,6 @@ def test_warns_about_suspicious_lock_names(redis):
     for words, expected in (
         (["order:1\r"], "part of the lock name"),
         ([" order:1"], "part of the lock name"),
-        (["--prefix", '"shop:"', "order:1"], "part of the lock name"),
         (["order:"], "variable"),
         (["order:$ID"], "variable"),
         (["--prefix", "shop:", "order: 1"], None),

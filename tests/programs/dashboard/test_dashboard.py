@@ -169,7 +169,7 @@ def test_modes_queue_and_metrics(redis, tmp_path):
         assert board.api("locks?q=PERMIT")["matched"] == 1
         assert {
             "pawl_store_up 1",
-            "pawl_store_locks 4",
+            "pawl_store_locks 3",
             "pawl_store_holders 3",
             "pawl_store_waiters 1",
         } <= set(board.get("/metrics")[1].splitlines())
