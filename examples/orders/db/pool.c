@@ -34,7 +34,8 @@ static const struct db_driver *find_driver(const char *location)
     return NULL;
 }
 
-/* Tests whether two URLs name the same PostgreSQL database, whatever their parameters. */
+/* Tests whether two URLs name the same PostgreSQL database and user, whatever their parameters.
+ * Another user may lack the permission to check locks. */
 static bool is_same_database(const char *db, const char *store)
 {
     char a[512], b[512];
@@ -42,6 +43,10 @@ static bool is_same_database(const char *db, const char *store)
     if (pawl_url_redact(db, 0, a, sizeof a) < 0 || pawl_url_redact(store, 0, b, sizeof b) < 0)
         return false;
     a[strcspn(a, "?")] = b[strcspn(b, "?")] = '\0';
+    /* The redacted form can hide the user or the database, so compare the originals then. */
+    if ((strstr(a, ":***@") == NULL || strstr(a, "/***") != NULL) &&
+        strncmp(db, store, strlen(db)) != 0)
+        return false;
     return strncmp(a, "postgresql:", strlen("postgresql:")) == 0 && strcmp(a, b) == 0;
 }
 

@@ -9,6 +9,8 @@
 #include "driver.h"
 #include "support/log.h"
 
+#define USER_CHARACTERS "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789_.-$%"
+
 struct postgres {
     PGconn *conn;
     int reply_timeout_ms;
@@ -24,7 +26,11 @@ static bool postgres_accepts(const char *url)
     PQconninfoOption *parsed = PQconninfoParse(url, NULL);
     bool valid = parsed != NULL && (at == NULL || at == strpbrk(strchr(url, ':') + 3, "@/?"));
     const char *host = at == NULL ? url : at;
+    const char *user = strchr(url, ':') + 3;
 
+    /* Errors quote the user, which has the password in "//user;password@host". */
+    valid = valid && (at == NULL || memchr(user, ':', (size_t)(at - user)) != NULL ||
+                      user + strspn(user, USER_CHARACTERS) == at);
     /* Errors also quote the port and the database: "//user:password" and "/name;password=...". */
     valid = valid && host[strcspn(host, "?=")] != '=';
     for (const PQconninfoOption *option = parsed; valid && option->keyword != NULL; option++)

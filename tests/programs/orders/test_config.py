@@ -72,6 +72,8 @@ def test_passwords_are_never_shown(start):
         "--db=postgresql://h/d;password=S3CRET",
         "--db=postgresql://u:S3CRET",
         "--db=postgresql://u:S3CRET/d",
+        "--db=postgresql://u;S3CRET@127.0.0.1:1/d",
+        "--db=postgresql://u\uff1aS3CRET@127.0.0.1:1/d",
         "redis://:S3CRET@h",
         "--uri=redis://:S3CRET@h",
     ]:

@@ -81,6 +81,17 @@ def test_database_that_stores_the_locks_checks_them_itself(postgres, start):
     assert (successor.stock(), postgres.sql("SELECT count(*) FROM pawl_fence")) == (99, "0")
 
 
+@pytest.mark.slow
+def test_database_user_that_may_not_check_locks_uses_the_fencing_table(postgres, start):
+    postgres.sql(f"CREATE USER shop PASSWORD '{postgres.password}'")
+    postgres.sql("GRANT CREATE ON SCHEMA public TO shop")
+    location = postgres.url.rpartition("@")[2]
+    settings = f"--db=postgresql://shop@{location}", f"--url=postgresql://pawl@{location}"
+    service = start(*settings, env={"PGPASSWORD": postgres.password})
+    assert service.submit(1).outcome == "created"
+    assert postgres.sql("SELECT count(*) FROM pawl_fence") == "1"
+
+
 def check_orders_survive(instances, faults):
     """Inject the faults while customers retry their orders. Two customers send each order."""
     acknowledged, stop = [], threading.Event()
