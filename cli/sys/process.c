@@ -316,15 +316,14 @@ bool tree_kill(pid_t root, unsigned long long since)
 bool foreign_tree_open(struct foreign_tree *ret_tree, const struct process *root,
                        unsigned long long since)
 {
-    *ret_tree = (struct foreign_tree){ .group = root->group };
+    *ret_tree =
+        (struct foreign_tree){ .group = root->group, .is_group_shared = root->group != root->pid };
     if (root->is_interactive_shell) {
-        ret_tree->orphans_since = ULLONG_MAX;
         ret_tree->members = tree_list(root->pid, since, &ret_tree->n_members);
         return ret_tree->members != NULL;
     }
-    /* A group that @root does not lead can have orphans of other scripts. Take only those that
-     * start from now on, such as a child that is forked between a scan and its parent's SIGTERM. */
-    ret_tree->orphans_since = root->group == root->pid ? root->start : process_ticks();
+    ret_tree->orphans_since = root->start;
+    ret_tree->orphans_until = ret_tree->is_group_shared ? 0 : ULLONG_MAX;
     ret_tree->members = malloc(sizeof *root);
     if (ret_tree->members == NULL)
         return false;
@@ -336,18 +335,22 @@ bool foreign_tree_open(struct foreign_tree *ret_tree, const struct process *root
  * or a subreaper, in another session. The other commands of a pipeline still have their shell. */
 static bool is_orphan_of(const struct foreign_tree *tree, const struct process *p)
 {
+    bool is_later = p->start > tree->orphans_until ||
+                    (p->start == tree->orphans_until && p->pid > tree->last_pid);
     struct process parent;
 
     return tree->group > 0 && p->group == tree->group && p->start >= tree->orphans_since &&
-           p->pid != p->group && p->pid != getpid() && process_read(p->parent, &parent) == 0 &&
-           parent.session != p->session;
+           !is_later && p->pid != p->group && p->pid != getpid() &&
+           process_read(p->parent, &parent) == 0 && parent.session != p->session;
 }
 
 bool foreign_tree_update(struct foreign_tree *tree)
 {
     size_t n_all = 0, n_found = 0;
-    struct process *all = list_all(&n_all);
+    struct process *all;
 
+    tree->scan_ticks = process_ticks();
+    all = list_all(&n_all);
     if (all == NULL)
         return false;
     for (const struct process *known = tree->members; known < tree->members + tree->n_members;
@@ -364,8 +367,28 @@ bool foreign_tree_update(struct foreign_tree *tree)
     return true;
 }
 
-void foreign_tree_signal(const struct foreign_tree *tree, int sig)
+/* Returns the PID of the newest process, or 0. */
+static pid_t read_last_pid(void)
 {
+    FILE *file = fopen("/proc/loadavg", "re");
+    char word[16] = "";
+
+    if (file != NULL) {
+        (void)!fscanf(file, "%*s %*s %*s %*s %15s", word);
+        (void)fclose(file);
+    }
+    return (pid_t)strtol(word, NULL, 10);
+}
+
+void foreign_tree_signal(struct foreign_tree *tree, int sig)
+{
+    /* A child that a member has forked since the scan becomes an orphan through this signal. In a
+     * shared group, take no later orphans: the caller of a stopped script starts its next step. */
+    if (tree->is_group_shared) {
+        tree->orphans_since = tree->scan_ticks;
+        tree->last_pid = read_last_pid();
+        tree->orphans_until = process_ticks();
+    }
     for (size_t i = 0; i < tree->n_members; i++)
         signal_process(&tree->members[i], sig);
 }

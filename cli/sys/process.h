@@ -51,8 +51,13 @@ pid_t tree_find_stopped(pid_t root);
 struct foreign_tree {
     struct process *members; /* parents first; the caller frees the array */
     size_t n_members;
-    pid_t group;                      /* the process group in which orphans are looked for */
-    unsigned long long orphans_since; /* older orphans of that group belong to somebody else */
+    pid_t group;          /* the process group in which orphans are looked for */
+    bool is_group_shared; /* the root does not lead it, so other programs can have orphans there */
+    unsigned long long scan_ticks; /* when the last scan of /proc began */
+    /* Orphans are members if they started from the first of these ticks until the second. Within
+     * that last tick, their PID must not be above last_pid. */
+    unsigned long long orphans_since, orphans_until;
+    pid_t last_pid;
 };
 
 /* Finds @root, its descendants and the orphans that they have left in its process group. Of an
@@ -63,7 +68,7 @@ bool foreign_tree_open(struct foreign_tree *ret_tree, const struct process *root
 /* Forgets the members that have exited, and adds new ones. Returns false if /proc cannot be read.
  */
 bool foreign_tree_update(struct foreign_tree *tree);
-void foreign_tree_signal(const struct foreign_tree *tree, int sig);
+void foreign_tree_signal(struct foreign_tree *tree, int sig);
 
 /* Records which descriptors above stderr this process has inherited, for inherited_fds_close(). */
 void inherited_fds_init(void);

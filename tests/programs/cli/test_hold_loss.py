@@ -162,6 +162,22 @@ def test_caller_and_its_other_processes_survive(redis: Redis, tmp_path: Path) ->
         await_true(lambda: len(survivors(tmp_path)) == 2, "the orphan and the next command")
 
 
+def test_daemon_of_the_callers_next_step_survives(redis: Redis, tmp_path: Path) -> None:
+    """It becomes an orphan in the shared group while pawl hold waits for a stubborn child."""
+    (tmp_path / "inner").write_text(
+        '"$1" hold --for-pid $$ --background --lease 3s k\n'
+        "sh -c 'trap \"\" TERM; echo $$ >stubborn; exec sleep 60' & wait"
+    )
+    with script(redis, tmp_path, f'sh inner "$0"; ({WORK} &); read -r _ <fifo', 0):
+        os.mkfifo(tmp_path / "fifo")
+        stubborn = int(await_text(tmp_path / "stubborn"))
+        hold = supervisor_of(redis)
+        redis("DEL", "k")
+        await_true(lambda: not alive(hold), "the exit of pawl hold")
+        assert not alive(stubborn)
+        await_true(lambda: len(survivors(tmp_path)) == 1, "the daemon")
+
+
 def test_exit_code_tells_of_the_loss(redis: Redis) -> None:
     with (
         subprocess.Popen(["cat"], stdin=subprocess.PIPE) as job,
