@@ -535,7 +535,7 @@ int api_open(const struct settings *settings)
     locks_cache.ttl_ms = settings->interval_ms;
     report_cache.ttl_ms = MAX(settings->check_interval_ms, settings->interval_ms);
     (void)pawl_url_redact(common_options.url, 0, redacted_url, sizeof redacted_url);
-    command_options = hint_options();
+    command_options = hint_options(false);
     client_options.flags = common_options.insecure ? PAWL_TLS_INSECURE : 0u;
     log_attach(&client_options);
     return pawl_client_open(common_options.url, &client_options, &client);

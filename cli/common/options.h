@@ -83,9 +83,9 @@ const char *prefix_in_effect(void);
 
 /* Returns the options, such as --url and --prefix, that a suggested pawl command needs to reach the
  * same store. Each is preceded by a space. */
-const char *hint_options(void);
+const char *hint_options(bool has_logged_in);
 /* Returns "pawl COMMAND OPTIONS NAME", a shell command for a message to suggest. The options select
- * the same store. A password in the URL is redacted. */
+ * the same store. A password in the URL is redacted. Call it only after the store has replied. */
 const char *hint_command(const char *command, const char *name);
 
 /* Opens a client for the configured store. Returns the result of pawl_client_open(). */

@@ -12,7 +12,7 @@ import psycopg2
 import pytest
 
 from cases import await_true
-from pawl_cli import DENIED, USAGE, environment, pawl, try_lock
+from pawl_cli import BUSY, DENIED, USAGE, environment, pawl, try_lock
 from stores.postgresql import PostgreSQL
 
 pytestmark = pytest.mark.xdist_group("postgresql-login")
@@ -100,6 +100,16 @@ def test_unusual_user_logs_in(server: PostgreSQL, user: str) -> None:
     url = f"postgresql://{quote(user)}@127.0.0.1:{server.port}/postgres"
     env = environment(url, PGPASSWORD=server.password)
     assert pawl(url, "run", "k", "--", "printenv", "PAWL_URL", env=env, code=0).out.strip() == url
+
+
+def test_suggested_command_keeps_a_user_that_has_logged_in(server: PostgreSQL) -> None:
+    url = f"postgresql://pawl@127.0.0.1:{server.port}/postgres"
+    env = environment(None, PGPASSWORD=server.password)
+    for given, shown in ((url, url), (f"{url}?sslpassword={SECRET}", url), (server.url, ":***@")):
+        words = ("acquire", "--url", given, "--lease", "30s", "--wait", "0", "hint")
+        pawl(None, *words, env=env)
+        error = pawl(None, *words, env=env, code=BUSY).err
+        assert shown in error and SECRET not in error and f":{server.password}@" not in error
 
 
 def test_parameters_of_libpq_reach_it(server: PostgreSQL) -> None:
