@@ -83,9 +83,9 @@ bool pawli_pg_is_server_error(const PGconn *conn)
  * matched. */
 static bool is_wrong_address(const char *sqlstate, const char *reason)
 {
-    static const char *const texts[] = { "no such database", "server does not support SSL",
+    static const char *const texts[] = { "no such database",          "server does not support SSL",
                                          "certificate verify failed", "does not match host name",
-                                         "root certificate file" };
+                                         "certificate file",          "private key file" };
 
     for (size_t i = 0; i < sizeof texts / sizeof texts[0]; i++)
         if (strstr(reason, texts[i]) != NULL)

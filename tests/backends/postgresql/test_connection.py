@@ -10,7 +10,7 @@ import pytest
 from postgresql_helpers import NO_WAIT, PATIENT, await_sql, findings
 
 from cases import await_true
-from pawl_cli import PAWL, environment, try_lock
+from pawl_cli import DENIED, PAWL, environment, pawl, try_lock
 from proxy import Proxy
 from stores.base import Member, find_program, free_port, is_listening
 from stores.postgresql import PostgreSQL
@@ -227,6 +227,18 @@ def test_failed_tls_is_not_reported_as_a_wrong_password(server, actor, await_log
     primary.require_tls()
     actor(f"{server.url}?sslcert={primary.data}/PG_VERSION", "ready_ms=0")
     await_log("could not read certificate")
+
+
+@pytest.mark.parametrize("setting", ["cert_file", "key_file"])
+def test_unusable_client_certificate_is_not_retried(server, tmp_path, setting):
+    server.primary().require_tls()
+    files = {"cert_file": tmp_path / "client.crt", "key_file": tmp_path / "client.key"}
+    words = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=pawl -out".split()
+    subprocess.run([*words, files["cert_file"], "-keyout", files["key_file"]], check=True)
+    files[setting].write_text("not PEM")
+    url = f"{server.url}?sslmode=require&sslcert={files['cert_file']}&sslkey={files['key_file']}"
+    result = pawl(url, "run", "--wait", "10s", "k", "--", "true", code=DENIED)
+    assert files[setting].name in result.err
 
 
 @pytest.mark.slow
