@@ -68,21 +68,25 @@ static const char *check_characters(const char *text, size_t len)
 }
 
 /* Tests whether the '#' or ';' at @mark may be meant as the start of a comment. It is not if it is
- * in the password of a URL, or belongs to a connection string such as "Host=db; Port=5432;". */
+ * in the password of a URL, or belongs to a connection string such as "Host=db; Port=5432;".
+ * In the prefix of an address it may be, because no server would reject the misread value. */
 static bool may_start_comment(const char *value, const char *mark)
 {
     bool is_spaced = isblank((unsigned char)mark[-1]) || isblank((unsigned char)mark[1]);
+    const char *prefix = strcasestr(value, "prefix=");
+    bool is_in_prefix = prefix != NULL && prefix < mark && mark <= prefix + strcspn(prefix, ",&;");
 
     if (memchr(value, '=', (size_t)(mark - value)) == NULL)
         return is_spaced || strstr(value, "://") == NULL || strchr(mark, '@') == NULL;
-    return is_spaced && mark[1] != '\0' && (*mark == '#' || strchr(mark, '=') == NULL);
+    return (is_spaced || is_in_prefix) && mark[1] != '\0' &&
+           (*mark == '#' || strchr(mark, '=') == NULL);
 }
 
 static const char *check_unquoted(const char *value)
 {
     size_t len = strlen(value);
-    bool is_ambiguous =
-        strstr(value, FULL_WIDTH_HASH) != NULL || strstr(value, FULL_WIDTH_SEMICOLON) != NULL;
+    bool is_ambiguous = strstr(value, " //") != NULL || strstr(value, FULL_WIDTH_HASH) != NULL ||
+                        strstr(value, FULL_WIDTH_SEMICOLON) != NULL;
     uint32_t first = 0;
 
     if (len == 0)

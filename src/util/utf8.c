@@ -68,8 +68,9 @@ bool pawli_utf8_is_invisible(uint32_t point)
 bool pawli_utf8_is_quote(uint32_t point)
 {
     static const struct range ranges[] = {
-        { '"', '"' },   { '\'', '\'' },     { '`', '`' },       { 0xab, 0xab },
-        { 0xbb, 0xbb }, { 0x2018, 0x201f }, { 0xff02, 0xff02 }, { 0xff07, 0xff07 },
+        { '"', '"' },       { '\'', '\'' },     { '`', '`' },       { 0xab, 0xab },
+        { 0xbb, 0xbb },     { 0x2018, 0x201f }, { 0x2039, 0x203a }, { 0x300c, 0x300f },
+        { 0x301d, 0x301f }, { 0xff02, 0xff02 }, { 0xff07, 0xff07 }, { 0xff62, 0xff63 },
     };
 
     return IS_IN(ranges, point);
@@ -90,28 +91,40 @@ uint32_t pawli_utf8_find_invisible(const char *text, size_t len)
     return 0;
 }
 
+static bool is_latin(char c)
+{
+    return (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z');
+}
+
 uint32_t pawli_utf8_find_lookalike(const char *text)
 {
-    /* Combining accents, dashes, quotes, colons, Chinese punctuation and full-width ASCII. */
+    /* Combining accents, dashes, colons, Chinese punctuation and full-width ASCII. */
     static const struct range signs[] = {
-        { 0x300, 0x36f },   { 0x2010, 0x2015 }, { 0x2018, 0x201f },
-        { 0x2212, 0x2212 }, { 0x2236, 0x2236 }, { 0x3001, 0x3002 },
-        { 0xa789, 0xa789 }, { 0xfe50, 0xfe6b }, { 0xff01, 0xff5e },
+        { 0x300, 0x36f },   { 0x2010, 0x2015 }, { 0x2212, 0x2212 }, { 0x2236, 0x2236 },
+        { 0x3001, 0x3002 }, { 0xa789, 0xa789 }, { 0xfe50, 0xfe6b }, { 0xff01, 0xff5e },
     };
-    /* The Greek and Cyrillic twins of o, a, e, o, p, c, y, x, s, i and j. */
+    /* The Greek and Cyrillic twins of O, o, A, B, E, K, M, H, O, P, C, T, X, a, e, o, p, c, y, x,
+     * s, i and j. */
     static const struct range letters[] = {
-        { 0x3bf, 0x3bf }, { 0x430, 0x430 }, { 0x435, 0x435 }, { 0x43e, 0x43e }, { 0x440, 0x441 },
-        { 0x443, 0x443 }, { 0x445, 0x445 }, { 0x455, 0x456 }, { 0x458, 0x458 },
+        { 0x39f, 0x39f }, { 0x3bf, 0x3bf }, { 0x410, 0x410 }, { 0x412, 0x412 }, { 0x415, 0x415 },
+        { 0x41a, 0x41a }, { 0x41c, 0x41e }, { 0x420, 0x422 }, { 0x425, 0x425 }, { 0x430, 0x430 },
+        { 0x435, 0x435 }, { 0x43e, 0x43e }, { 0x440, 0x441 }, { 0x443, 0x443 }, { 0x445, 0x445 },
+        { 0x455, 0x456 }, { 0x458, 0x458 },
     };
-    bool has_latin = strpbrk(text, "abcdefghijklmnopqrstuvwxyz") != NULL;
     uint32_t point, first = 0;
 
     for (size_t at = 0, len = strlen(text); at < len; at++) {
-        if (pawli_utf8_read(text + at, len - at, &point) <= 1)
+        size_t n = pawli_utf8_read(text + at, len - at, &point);
+        bool is_sign;
+
+        if (n <= 1)
             continue;
-        if (!IS_IN(signs, point) && !(has_latin && IS_IN(letters, point)))
+        is_sign = IS_IN(signs, point) || pawli_utf8_is_quote(point);
+        if (!is_sign && !IS_IN(letters, point))
             return 0;
-        first = first != 0 ? first : point;
+        /* A whole word of such letters is a real word, even beside a Latin one. */
+        if (first == 0 && (is_sign || is_latin(text[at + n]) || (at > 0 && is_latin(text[at - 1]))))
+            first = point;
     }
     return first;
 }

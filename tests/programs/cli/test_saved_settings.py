@@ -54,6 +54,9 @@ def test_config_is_read(tmp_path: Path, text: str | bytes, prefix: str) -> None:
         ("prefix = shop:；生产", "comment"),
         ("url = h,prefix=shop: ; production", "comment"),
         ("url = h,prefix=shop:# env=production", "comment"),
+        ("url = h,prefix=shop:#production", "comment"),
+        ("url = h,prefix=shop: // production", "comment"),
+        ("url = redis://h?prefix=shop:;production", "comment"),
         ("url = file:///locks;production", "comment"),
         ("prefix = shop:\u00a0", "invisible"),
         ("prefix =\u3000shop:", "invisible"),
@@ -61,6 +64,7 @@ def test_config_is_read(tmp_path: Path, text: str | bytes, prefix: str) -> None:
         ("prefix = 'sh\u200bop:'", "invisible"),
         ("prefix = shop:\x1a", "invisible"),
         ("prefix = “shop:”", "quotes"),
+        ("prefix = 「shop:」", "quotes"),
         ('prefix = "shop:', "quotes"),
         ('prefix = shop:"', "quotes"),
         ('prefix = "shop:" production', "quotes"),
@@ -83,6 +87,8 @@ def test_ambiguous_config_line_is_refused(tmp_path: Path, text: str | bytes, cau
     [
         ('Host=127.0.0.1; Port=1 ;Database=shop;Username=u;Password="a;b";', "127.0.0.1:1/shop"),
         ("127.0.0.1:1,password=a#b;c,defaultDatabase=2", "127.0.0.1:1/2"),
+        ("127.0.0.1:1,prefix=a:,password=a#b", "127.0.0.1:1?prefix=a:"),
+        ("Prefix=a:;Host=127.0.0.1;Port=1;Password=a#b", "127.0.0.1:1?prefix=a:"),
         ("redis://:a;b@127.0.0.1:1/2", "127.0.0.1:1/2"),
     ],
 )
@@ -107,6 +113,10 @@ def test_large_wrong_file_is_refused_without_reading_all_of_it(tmp_path: Path) -
         ("shop：", "U+FF1A"),
         ("my\u2013shop:", "U+2013"),
         ("sh\u043ep:", "U+043E"),
+        ("SH\u041eP:", "U+041E"),
+        ("「商店:」", "quotes"),
+        ("\u2039shop:\u203a", "quotes"),
+        ("『shop』:", "U+300E"),
     ],
 )
 def test_lookalike_prefix_is_refused_from_every_source(prefix: str, cause: str) -> None:
@@ -120,7 +130,8 @@ def test_lookalike_prefix_is_refused_from_every_source(prefix: str, cause: str) 
 
 
 @pytest.mark.parametrize(
-    "prefix", ["商店:", "商店（一）：", "shop：订单:", "оса:", "café:", "a b:"]
+    "prefix",
+    ["商店:", "商店（一）：", "shop：订单:", "оса:", "shop:оса:", "「商店」:", "café:", "a b:"],
 )
 def test_prefix_may_be_in_any_language(redis: Redis, prefix: str) -> None:
     pawl(redis, "acquire", "--lease", "30s", "--prefix", prefix, "k", code=0)
