@@ -34,7 +34,9 @@ class Transaction:
         loss_checks: Functions that return the known loss of a lock that the transaction relies on.
             If one of them returns a loss at the commit, the transaction is rolled back instead.
         store_checks: Functions that run before those, and ask the store whether a lock is lost.
+            Each returns whether the store has replied.
         at_end: Callbacks that run after the commit or rollback, such as releases.
+        after_releases: Callbacks that run after those.
         mutex: Keeps the transaction from ending while another thread adds to `at_end`.
         owners: The owner that the transaction's locks share, by connection and label.
         kept: The holds that have ended and wait for the transaction, by connection and name.
@@ -43,8 +45,9 @@ class Transaction:
 
     def __init__(self, connection: Any) -> None:
         self.loss_checks: list[Callable[[], LockLost | None]] = []
-        self.store_checks: list[Callable[[], None]] = []
+        self.store_checks: list[Callable[[], bool]] = []
         self.at_end = contextlib.ExitStack()
+        self.after_releases = self.at_end.enter_context(contextlib.ExitStack())
         self.mutex = threading.RLock()
         self.is_open = True
         self.owners: dict[tuple[object, str], Owner] = {}
@@ -87,7 +90,8 @@ class Transaction:
 
     def _commit(self, commit: Callable[[], None]) -> None:
         for ask_store in self.store_checks:
-            ask_store()
+            if not ask_store():
+                break  # do not wait for a silent store once per lock
         for find_loss in self.loss_checks:
             if error := find_loss():
                 # Roll back here, because atomic() does so only if commit() raises a DatabaseError.

@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable
 
 from . import _native as native
+from ._atomic import enclosing_transactions
 from ._connection import SIGNAL_CHECK_S, Connector
 from ._errors import AccessDenied, LockLost, StoreError, UsageError, check, logger
 from ._hold import Settings
@@ -318,12 +319,27 @@ class Client(native.Unpicklable):
         A lock that is still held is not released, because its work may still be running. It is
         logged and left to expire with its lease. Its holder is notified of a loss, unless the
         interpreter is exiting.
+
+        If the caller's Django transaction keeps a lock of this client, the client stays open until
+        that transaction has ended.
         """
-        self._connector.close()
+        if not self._close_after_transaction():
+            self._connector.close()
 
     async def close_async(self) -> None:
         """Like close(), without blocking the event loop."""
-        await asyncio.to_thread(self.close)
+        if not self._close_after_transaction():
+            await asyncio.to_thread(self.close)
+
+    def _close_after_transaction(self) -> bool:
+        for transaction in enclosing_transactions():
+            if any(
+                hold._settings.connector is self._connector and not hold._released
+                for hold in transaction.kept.values()
+            ):
+                transaction.after_releases.callback(self.close)
+                return True
+        return False
 
     def __enter__(self) -> Client:
         return self

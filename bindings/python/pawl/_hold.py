@@ -523,22 +523,30 @@ class Hold:
         if result in LOSS_REASONS and result != native.ENOTHELD:
             self._losses.append(self._loss(result))
 
-    def _has_ended_in_store(self) -> bool:
-        """Return whether the store, on pawl's own connection, shows that a name is no longer held."""
+    def _has_ended_in_store(self) -> bool | None:
+        """Return whether the store, on pawl's own connection, shows that a name is no longer held.
+
+        Return None if the store does not reply, which proves no loss.
+        """
         for name in self.names:
             pointer = native.InfoPointer()
             if result := self._connection.call(native.inspect, encode_name(name), pointer):
-                return result == native.ENOTLOCKED  # a store that does not reply proves no loss
+                return True if result == native.ENOTLOCKED else None
             info = read_lock_info(ctypes.cast(pointer, ctypes.POINTER(native.LockInfo)).contents)
             tokens = [holder.token for holder in info.holders if holder.state != "in-transaction"]
             if self.token_for(name) not in tokens and info.holder_count == len(info.holders):
                 return True
         return False
 
-    def _ask_store_for_loss(self) -> None:
-        """Record a loss that no renewal has found yet, and that the release would find too late."""
-        if not self._find_loss() and self._connection.blocking(self._has_ended_in_store):
+    def _ask_store_for_loss(self) -> bool:
+        """Record a loss that no renewal has found yet, and that the release would find too late.
+
+        Return False if the store has not replied.
+        """
+        has_ended = not self._find_loss() and self._connection.blocking(self._has_ended_in_store)
+        if has_ended:
             self._on_loss(native.ELOST_TAKEN)
+        return has_ended is not None
 
     def _find_loss(self) -> LockLost | None:
         if self._losses:

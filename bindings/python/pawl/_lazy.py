@@ -3,10 +3,10 @@
 import asyncio
 import collections
 import concurrent.futures
-import inspect
 import itertools
 import sys
 from collections.abc import AsyncIterator, Iterator
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
 # How many values of a result are examined. The limit keeps a large result from slowing the call.
@@ -23,10 +23,11 @@ _CONTAINER_ITERATORS: frozenset[type] = frozenset(
 ) | {type(iter(set()))}
 
 
-def find_unfinished(result: object) -> object:
+def find_unfinished(result: object, covers_response: bool) -> object:
     """Return the result or the part of it that still has work to do, or else None.
 
-    The parts are the first values in its tuples, lists and dictionaries.
+    The parts are the first values in its tuples, lists and dictionaries. The generator of a
+    streamed response is a part too, unless the lock lasts until the response has been sent.
     """
     values = [result]
     for value in values:
@@ -38,7 +39,19 @@ def find_unfinished(result: object) -> object:
             values += itertools.islice(_parts(value), _MAX_VALUES - len(values))
         elif _is_unfinished(value):
             return value
+        elif not covers_response and _is_unfinished(body := _generator_of_response(value)):
+            return body
     return None
+
+
+def _generator_of_response(value: Any) -> object:
+    """Return the generator that produces the body of a Flask or Django response, if any."""
+    body = None
+    if _is_a(type(value), "werkzeug.wrappers", "Response"):
+        body = value.response
+    elif _is_a(type(value), "django.http", "StreamingHttpResponse"):
+        body = value._iterator
+    return body if isinstance(body, (GeneratorType, AsyncGeneratorType)) else None
 
 
 def _parts(container: Any) -> Iterator[object]:
@@ -54,9 +67,10 @@ def _is_unfinished(value: Any) -> bool:
     if hasattr(kind, "addBoth"):  # recognizes a Deferred without importing Twisted
         # A Deferred that has fired is paused while one of its callbacks waits for another Deferred.
         return bool(not value.called or value.paused)
-    if inspect.iscoroutine(value):
+    # Do not use isinstance(), which would evaluate a proxy such as Django's request.user.
+    if kind is CoroutineType:
         return value.cr_frame is not None
-    if inspect.isgenerator(value):
+    if kind is GeneratorType:
         return value.gi_frame is not None
     if issubclass(kind, (Iterator, AsyncIterator)):
         return _is_lazy_iterator(value)

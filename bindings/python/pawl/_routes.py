@@ -1,4 +1,4 @@
-"""Refuses the lock decorator above the decorator of a Flask, FastAPI or Starlette route.
+"""Refuses the lock decorator above the decorator of a Flask, FastAPI or Starlette route, or a Celery task.
 
 A route's decorator registers the function that it receives, and returns it unchanged. A lock that is
 added afterwards never runs for a request. The function itself shows no trace of the registration, so
@@ -26,16 +26,24 @@ _accepted: set[object] = set()
 
 
 def refuse_above_route(function: Callable[..., Any], caller: FrameType | None) -> None:
-    """Raise UsageError if the locked function is about to replace one that a route calls.
+    """Raise UsageError if the locked function is about to replace a route's function or a task.
 
     A locked copy under another name is allowed, as for a job that shares its code with a view.
     """
-    if "flask" not in sys.modules and "starlette.routing" not in sys.modules:
+    if not sys.modules.keys() & {"flask", "starlette.routing", "celery"}:
         return
     layers: list[object] = []
     inner = inspect.unwrap(function, stop=layers.append)
+    inner = getattr(inner, "__func__", inner)  # a Celery task with bind=True has a method
     if not inspect.isfunction(inner) or not _is_being_replaced(inner, caller):
         return
+    task = getattr(sys.modules.get("celery.app.task"), "Task", ())
+    if any(isinstance(layer, task) for layer in layers):
+        raise UsageError(
+            f"a worker would run the task {inner.__name__} without the lock, because it was "
+            "registered before the lock decorator was applied. Put the lock decorator below the "
+            "task's decorator"
+        )
     place = (inner.__code__.co_filename, inner.__code__, len(layers))
     if place in _accepted:
         return
@@ -82,24 +90,27 @@ def _targets(code: CodeType) -> dict[int, object]:
 def _registered_views() -> Iterator[tuple[object, str]]:
     """Yield the function of every route in the process, and the advice for its framework."""
     move = "Put the lock decorator below the route's decorator"
-    for route in _instances("starlette.routing", "BaseRoute"):
-        yield getattr(route, "endpoint", None), FASTAPI_REPLACEMENT
-    for app in _instances("flask", "Flask"):
-        for view in list(getattr(app, "view_functions", {}).values()):
-            yield view, move
-    # Until a blueprint is registered, its routes exist only as closures.
-    for blueprint in _instances("flask", "Blueprint"):
-        for deferred in getattr(blueprint, "deferred_functions", ()):
-            if inspect.isfunction(deferred) and "view_func" in deferred.__code__.co_freevars:
-                yield inspect.getclosurevars(deferred).nonlocals["view_func"], move
+    routes = _classes("starlette.routing", "BaseRoute")
+    apps, blueprints = _classes("flask", "Flask"), _classes("flask", "Blueprint")
+    classes = routes + apps + blueprints
+    # Each call of get_referrers() walks the whole heap, so make only one.
+    for each in gc.get_referrers(*classes) if classes else ():
+        if type(each) in routes:
+            yield getattr(each, "endpoint", None), FASTAPI_REPLACEMENT
+        elif type(each) in apps:
+            for view in list(getattr(each, "view_functions", {}).values()):
+                yield view, move
+        elif type(each) in blueprints:
+            # Until a blueprint is registered, its routes exist only as closures.
+            for deferred in getattr(each, "deferred_functions", ()):
+                if inspect.isfunction(deferred) and "view_func" in deferred.__code__.co_freevars:
+                    yield inspect.getclosurevars(deferred).nonlocals["view_func"], move
 
 
-def _instances(module: str, name: str) -> list[Any]:
-    """Return all objects of a class and its subclasses, or [] if its module is not imported."""
+def _classes(module: str, name: str) -> list[type]:
+    """Return a class and its subclasses, or [] if its module is not imported."""
     base = getattr(sys.modules.get(module), name, None)
-    if not isinstance(base, type):
-        return []
-    classes = [base]
+    classes = [base] if isinstance(base, type) else []
     for each in classes:
         classes += type.__subclasses__(each)
-    return [each for each in gc.get_referrers(*classes) if type(each) in classes]
+    return classes

@@ -131,3 +131,17 @@ def test_sqlalchemy_query_is_refused_but_its_result_is_not(call: Call) -> None:
         assert call(session.scalars(select(literal(1)))).all() == [1]
         with pytest.raises(pawl.UsageError, match="Query"):
             call(session.query(literal(1)))
+
+
+@pytest.mark.slow
+def test_flask_response_is_refused_only_if_it_streams_a_generator(call: Call) -> None:
+    import flask
+
+    with flask.Flask("shop").test_request_context():
+        for body in ((row for row in "a"), flask.stream_with_context(row for row in "a")):
+            with pytest.raises(pawl.UsageError, match="generator"):
+                call((flask.Response(body), 200))
+            list(body)
+        file = flask.send_file(io.BytesIO(b"a"), mimetype="text/plain")
+        for response in (flask.Response("a"), flask.Response(["a"]), flask.jsonify(1), file):
+            assert call(response) is response

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import contextvars
+import io
 import os
 import sys
 import time
@@ -12,13 +13,16 @@ from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
 import django
+import redis
 from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.db import connection, models, transaction
-from django.test import TestCase
+from django.http import FileResponse, StreamingHttpResponse
+from django.test import RequestFactory, TestCase
+from django.utils.functional import SimpleLazyObject
 
 import pawl
-from pawl.django import acquire_for_transaction
+from pawl.django import ErrorMiddleware, acquire_for_transaction
 
 settings.configure(
     DATABASES={
@@ -256,6 +260,36 @@ class Outlast(unittest.TestCase):
                 in_block(locks.lock("a", "b"))
             self.assert_ended(sales=3)
 
+    def test_client_closes_after_the_transactions_that_keep_its_lock(self) -> None:
+        async def close_async(client: pawl.Client) -> None:
+            await sell_async(client.lock("b"))
+            await client.close_async()
+
+        for close, names in ((pawl.Client.close, "a"), (async_to_sync(close_async), "ab")):
+            client = pawl.Client(sys.argv[1], wait=20)
+            with transaction.atomic(using="other"):
+                with transaction.atomic():
+                    in_block(client.lock("a"))
+                    close(client)
+                self.assertEqual(held(), names)
+            self.assert_ended(sales=len(names))
+            self.assertRaisesRegex(pawl.Error, "closed", in_block, client.lock("a"))
+
+    def test_commit_stops_querying_a_store_that_does_not_reply(self) -> None:
+        real = pawl.Handle._has_ended_in_store
+        with (
+            pawl.Client(f"{sys.argv[1]}?command_timeout=500ms", wait=20) as client,
+            redis.Redis.from_url(sys.argv[1]) as server,
+            mock.patch.object(pawl.Handle, real.__name__, autospec=True, side_effect=real) as query,
+        ):
+            with transaction.atomic():
+                for name in "xyz":
+                    in_block(client.lock(name))
+                server.client_pause(3000)
+            server.ping()  # returns when the pause has ended
+        query.assert_called_once()
+        self.assert_ended(sales=3)
+
     def test_lock_outlasts_atomic_if_autocommit_is_off(self) -> None:
         transaction.set_autocommit(False)
         self.addCleanup(transaction.set_autocommit, True)
@@ -335,6 +369,21 @@ class Outlast(unittest.TestCase):
             self.assertIs(call(query), query)
         self.assertRaises(pawl.UsageError, call, Sale.objects.iterator())
         self.assertEqual(list(call(Sale.objects.none())), [])
+
+    def test_streamed_generator_is_refused_unless_the_request_keeps_the_lock(self) -> None:
+        @locks.lock("a")
+        def stream() -> StreamingHttpResponse:
+            return StreamingHttpResponse(held() for _ in range(2))
+
+        view = locks.lock("a")(lambda request: stream())
+        request = RequestFactory().get("/")
+        self.assertRaisesRegex(pawl.UsageError, "generator", view, request)
+        self.assertEqual(b"".join(ErrorMiddleware(view)(request)), b"aa")
+        self.assertEqual(b"".join(locks.lock("a")(lambda: FileResponse(io.BytesIO(b"x")))()), b"x")
+
+    def test_lazy_object_in_a_result_is_not_evaluated(self) -> None:
+        locks.lock("a")(lambda: {"user": SimpleLazyObject(sell)})()
+        self.assert_ended(sales=0)
 
 
 with connection.schema_editor() as editor:

@@ -1,4 +1,4 @@
-"""Puts the lock decorator above and below the routes of Flask and FastAPI."""
+"""Puts the lock decorator above and below the routes of Flask and FastAPI, and Celery's tasks."""
 
 import functools
 import gc
@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Any
 from unittest import mock
 
+import celery
 import fastapi
 import flask
 
@@ -78,6 +79,24 @@ class Routes(unittest.TestCase):
         app.register_blueprint(blueprint)
         self.assertEqual([app.test_client().get(url).data for url in ("/", "/cart")], [b"k"] * 2)
 
+    def test_lock_must_be_below_a_task(self) -> None:
+        app = celery.Celery(broker="memory://")
+        for task in (app.task, app.task(bind=True), celery.shared_task):
+            with self.subTest(task), self.assertRaisesRegex(pawl.UsageError, "task export.*below"):
+
+                @lock
+                @task
+                def export(*_: object) -> None:
+                    pass
+
+        @app.task
+        @lock
+        @audited
+        def report() -> str:
+            return pawl.current_handle().name
+
+        self.assertEqual((report.apply().get(), lock(report)()), ("k", "k"))
+
     def test_locked_copy_of_a_view_is_allowed(self) -> None:
         for route in route_decorators().values():
 
@@ -105,7 +124,9 @@ class Routes(unittest.TestCase):
             def work() -> None:
                 pass
 
-        define()
+        with mock.patch.object(gc, "get_referrers", wraps=gc.get_referrers) as search:
+            define()
+        search.assert_called_once()
         with mock.patch.object(gc, "get_referrers") as search:
             define()
 
