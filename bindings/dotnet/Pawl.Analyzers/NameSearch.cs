@@ -52,7 +52,7 @@ internal sealed class NameSearch(ValueSources sources)
     private void CheckType(IOperation value, Formatting formatting, IInvocationOperation[] calls)
     {
         var type = formatting.IsList ? value.Type.ElementType() ?? value.Type : value.Type;
-        if (!formatting.NamesCulture && CultureFormats.Varies(type, formatting.Format))
+        if (!formatting.NamesCulture && CultureFormats.Varies(type, formatting.Format) && !(formatting.Format == "" && IsRounded(value)))
         {
             found[formatting.Code] = type.Is(value.Type) || formatting.Code != value.Syntax ? formatting.Fix
                 : $"{value.Syntax}.Select(each => FormattableString.Invariant($\"{{each}}\"))";
@@ -229,8 +229,14 @@ internal sealed class NameSearch(ValueSources sources)
             && use.Parent is IIsTypeOperation or ISwitchOperation or ISwitchExpressionOperation or IConversionOperation { IsTryCast: true }
                 or IIsPatternOperation { Pattern: IDeclarationPatternOperation });
 
+    private static bool IsRounded(IOperation number) => number is IInvocationOperation
+    {
+        TargetMethod: { Name: "Floor" or "Ceiling" or "Truncate" or "Round", Parameters.Length: 1 } method,
+    } && method.ContainingType.IsIn("System");
+
     private static bool IsHexadecimal(IOperation? text) => text is IInvocationOperation call
         && (call.Instance?.Type?.Name == "Guid" || call.TargetMethod.ContainingType.Name == "BitConverter"
+            || (call.TargetMethod.Name == "ToString" && call.Arguments.Any(each => each.Value.ConstantValue.Value is "x" or "X" or "x2" or "X2"))
             || call.TargetMethod.Name == "ToHexString" || (call.TargetMethod.Name == "Replace" && IsHexadecimal(call.Instance)));
 
     /// <summary>Code that turns a value into text, and the <c>Fix</c> that does the same with the invariant culture.</summary>

@@ -38,10 +38,12 @@ internal static class WorkResult<T>
     }
 
     /// <summary>Checks the actual result, because an <c>IEnumerable</c> or an <c>object</c> can be finished or not.</summary>
-    /// <exception cref="LockUsageException">The result is awaitable, a query or an iterator.</exception>
+    /// <exception cref="LockUsageException">The result, or a part of it, is awaitable, a query or an iterator.</exception>
     public static void ThrowIfDeferred(T result, LockRequest request)
     {
         var kind = Declared.IsSealed || result is null ? ResultKind.Finished : ResultKinds.Of(result.GetType());
+        if (kind == ResultKind.Finished && result is ITuple or IReadOnlyCollection<Task>)
+            kind = ResultKinds.OfParts(result!);
         if (kind != ResultKind.Finished)
             throw new LockUsageException(kind == ResultKind.Lazy ? LazyMessage : AwaitableMessage(AwaitFix)) { LockName = request.ToString() };
     }
@@ -57,6 +59,18 @@ internal static class ResultKinds
     private static readonly ConcurrentDictionary<Type, ResultKind> Known = new();
 
     public static ResultKind Of(Type type) => Known.GetOrAdd(type, Classify);
+
+    /// <summary>Classifies the members of a tuple, or a collection of tasks. A task that has ended counts as finished.</summary>
+    public static ResultKind OfParts(object result)
+    {
+        IEnumerable<object?> parts = result is ITuple tuple ? Enumerable.Range(0, tuple.Length).Select(index => tuple[index]) : (IEnumerable<Task>)result;
+        return parts.Select(part => part switch
+        {
+            null or Task { IsCompleted: true } => ResultKind.Finished,
+            ITuple or IReadOnlyCollection<Task> => OfParts(part),
+            _ => Of(part.GetType()),
+        }).FirstOrDefault(kind => kind != ResultKind.Finished);
+    }
 
     [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = "Nobody enumerates a result through a trimmed interface.")]
     private static ResultKind Classify(Type type)
@@ -77,7 +91,9 @@ internal static class ResultKinds
             return ResultKind.Finished;
         }
         var isLazy = (Is(typeof(IEnumerable)) && type.Namespace?.StartsWith("System.Linq", StringComparison.Ordinal) == true)
-            || Is(typeof(IQueryable), typeof(IEnumerator<>), typeof(FileSystemEnumerable<>),
+            // An enumerator that is a struct, as of JsonElement.EnumerateArray, walks over data that is already complete.
+            || (Is(typeof(IEnumerator<>)) && !type.IsValueType)
+            || Is(typeof(IQueryable), typeof(FileSystemEnumerable<>),
                 typeof(IAsyncEnumerable<>), typeof(IAsyncEnumerator<>), typeof(ConfiguredCancelableAsyncEnumerable<>));
         return isLazy ? ResultKind.Lazy : ResultKind.Finished;
     }

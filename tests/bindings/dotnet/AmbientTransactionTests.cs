@@ -154,6 +154,9 @@ public sealed class AmbientTransactionTests : IDisposable
         using var scope = Scope();
         await locks.RunAsync("a", _ => PassAsync("b"));
         Assert.Contains("different owners", (await Assert.ThrowsAsync<LockUsageException>(() => PassAsync(new("a", "b")))).Message);
+        var busy = await Assert.ThrowsAsync<LockBusyException>(() =>
+            locks.RunAsync("a", _ => locks.RunAsync(new("a", "b"), _ => Task.CompletedTask, TimeSpan.FromSeconds(0.2))));
+        Assert.Contains("together from the start", busy.Message);
     }
 
     [Fact]

@@ -70,6 +70,11 @@ public sealed class WorkResultTests : IDisposable
         await AssertRefused(Directory.EnumerateFiles("."));
         await AssertRefused<object>(IterateAsync());
         await AssertRefused<object>(Task.CompletedTask);
+        await AssertRefused((1, Iterate()));
+        await AssertRefused<object>((1, Tuple.Create(list.AsQueryable())));
+        var running = new TaskCompletionSource<int>().Task;
+        await AssertRefused(new List<Task<int>> { Task.FromResult(1), running });
+        await AssertRefused((1, new Task[] { running }));
         Assert.Null(await Store.InspectAsync("k"));
 
         async Task AssertRefused<T>(T result) =>
@@ -84,6 +89,7 @@ public sealed class WorkResultTests : IDisposable
         [
             new List<int> { 1 }, new[] { 1 }, new HashSet<int>(), new Dictionary<int, int>().Values, (IEnumerable<int>)[1, 2], "text",
             Enumerable.Empty<int>(), lookup, lookup[1], lookup[2], Iterate().GroupBy(i => i).First(), new System.Text.Json.Nodes.JsonArray(), null,
+            System.Text.Json.JsonDocument.Parse("[1]").RootElement.EnumerateArray(),
         ];
         foreach (var result in finished)
             Assert.Same(result, await RunAsync(method, result));
@@ -100,6 +106,8 @@ public sealed class WorkResultTests : IDisposable
         await AssertReturned(TaskStatus.Running);
         await AssertReturned(new TaskCompletionSource<int>());
         await AssertReturned(new List<int> { 1 });
+        await AssertReturned((1, (string?)null, (IEnumerable<int>)[1], Task.CompletedTask));
+        await AssertReturned(new[] { Task.FromResult(1) });
         await AssertReturned<int?>(1);
         await AssertReturned<object>("text");
 
