@@ -279,7 +279,7 @@ class Outlast(unittest.TestCase):
         real = pawl.Handle._has_ended_in_store
         with (
             pawl.Client(f"{sys.argv[1]}?command_timeout=500ms", wait=20) as client,
-            redis.Redis.from_url(sys.argv[1]) as server,
+            redis.Redis.from_url(sys.argv[1].removeprefix("redis+")) as server,
             mock.patch.object(pawl.Handle, real.__name__, autospec=True, side_effect=real) as query,
         ):
             with transaction.atomic():
