@@ -100,7 +100,7 @@ static void warn_about_name(const char *prefix, const struct lock_args *args)
 {
     const char *colon = strrchr(args->name, ':');
 
-    if (has_stray_characters(prefix) || has_stray_characters(args->name))
+    if (has_stray_characters(args->name))
         print_notice(_("'%s%s': the surrounding whitespace or quotes are part of the lock name"),
                      prefix, args->display_name);
     else if ((colon != NULL && colon[1] == '\0') || strstr(args->name, ":$") != NULL)
