@@ -2,6 +2,7 @@ using System.Collections;
 using System.Collections.Concurrent;
 using System.Diagnostics.CodeAnalysis;
 using System.IO.Enumeration;
+using System.Reflection;
 using System.Runtime.CompilerServices;
 
 namespace Pawl;
@@ -44,6 +45,8 @@ internal static class WorkResult<T>
         var kind = Declared.IsSealed || result is null ? ResultKind.Finished : ResultKinds.Of(result.GetType());
         if (kind == ResultKind.Finished && result is ITuple or IReadOnlyCollection<Task>)
             kind = ResultKinds.OfParts(result!);
+        if (kind == ResultKind.Finished && !Declared.IsValueType && ResultKinds.WrapsQuery(result))
+            kind = ResultKind.Lazy;
         if (kind != ResultKind.Finished)
             throw new LockUsageException(kind == ResultKind.Lazy ? LazyMessage : AwaitableMessage(AwaitFix)) { LockName = request.ToString() };
     }
@@ -57,6 +60,7 @@ internal enum ResultKind { Finished, Awaitable, Lazy }
 internal static class ResultKinds
 {
     private static readonly ConcurrentDictionary<Type, ResultKind> Known = new();
+    private static readonly ConcurrentDictionary<Type, PropertyInfo[]> Contents = new();
 
     public static ResultKind Of(Type type) => Known.GetOrAdd(type, Classify);
 
@@ -71,6 +75,18 @@ internal static class ResultKinds
             _ => Of(part.GetType()),
         }).FirstOrDefault(kind => kind != ResultKind.Finished);
     }
+
+    /// <summary>Returns whether an HTTP result, such as <c>Results.Ok(query)</c>, or an anonymous object contains a query.</summary>
+    /// <remarks>Other iterators are accepted there, because they usually project a finished list into a reply.</remarks>
+    public static bool WrapsQuery(object? result) => result is not null && Array.Exists(Contents.GetOrAdd(result.GetType(), FindContents),
+        property => property.GetValue(result) is var value && (value is IQueryable and not EnumerableQuery || WrapsQuery(value)));
+
+    [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = "Nobody serializes a trimmed property.")]
+    private static PropertyInfo[] FindContents(Type type) =>
+        type.Name.StartsWith("<>f__AnonymousType", StringComparison.Ordinal) ? type.GetProperties()
+        : type.Namespace is "Microsoft.AspNetCore.Mvc" or "Microsoft.AspNetCore.Http.HttpResults"
+            ? Array.FindAll(type.GetProperties(), property => property.Name is "Value" or "Result")
+            : [];
 
     [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = "Nobody enumerates a result through a trimmed interface.")]
     private static ResultKind Classify(Type type)

@@ -1,4 +1,7 @@
 using System.Collections;
+using System.Linq.Expressions;
+using Microsoft.AspNetCore.Http;
+using Microsoft.AspNetCore.Mvc;
 using Microsoft.Extensions.DependencyInjection;
 
 /// <summary>Work whose result would run later: a task whose await was forgotten, a query or an iterator.</summary>
@@ -81,6 +84,20 @@ public sealed class WorkResultTests : IDisposable
             Assert.Equal("k", (await Assert.ThrowsAsync<LockUsageException>(() => RunAsync(method, result))).LockName);
     }
 
+    [Fact]
+    public async Task AQueryInsideAnHttpResultIsRefused()
+    {
+        var query = new Query();
+        object[] unfinished = [Results.Ok(query), new OkObjectResult(new { Items = query }), new ActionResult<object>(Results.Json(query))];
+        foreach (var result in unfinished)
+            await Assert.ThrowsAsync<LockUsageException>(() => RunAsync("RunAsync", result));
+
+        List<int> list = [1];
+        object[] finished = [Results.Ok(list.Select(i => i)), Results.NoContent(), new OkObjectResult(new { Items = list.AsQueryable() })];
+        foreach (var result in finished)
+            Assert.Same(result, await RunAsync("RunAsync", result));
+    }
+
     [Theory, MemberData(nameof(Methods))]
     public async Task AFinishedSequenceIsReturned(string method)
     {
@@ -112,6 +129,16 @@ public sealed class WorkResultTests : IDisposable
         await AssertReturned<object>("text");
 
         async Task AssertReturned<T>(T result) => Assert.Equal(result, await RunAsync(method, result));
+    }
+
+    /// <summary>Any query that is not over a collection in memory.</summary>
+    private sealed class Query : IQueryable
+    {
+        public Type ElementType => typeof(int);
+        public Expression Expression => Expression.Constant(this);
+        public IQueryProvider Provider => throw new NotSupportedException();
+
+        public IEnumerator GetEnumerator() => throw new NotSupportedException();
     }
 
     private static IEnumerable<int> Iterate()

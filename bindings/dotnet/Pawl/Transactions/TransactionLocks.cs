@@ -192,7 +192,10 @@ internal sealed class TransactionLocks : IEnlistmentNotification
         if (found.Any(other => other.OwnerUnlessReleased != owner))
         {
             throw new LockUsageException($"Lock '{request}' would wait for itself: its transaction keeps its names with different"
-                + " owners. Acquire them together from the start, or give all of them the same Owner.") { LockName = request.ToString() };
+                + " owners. Acquire them together from the start, or give all of them the same Owner.")
+            {
+                LockName = request.ToString(),
+            };
         }
         // A minimum hold time rejects duplicates inside the transaction too. An explicit owner can have other holders.
         var minHoldLeft = found.Max(other => other.MinHoldLeft);
