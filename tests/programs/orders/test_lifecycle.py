@@ -108,7 +108,8 @@ def test_replies_are_prompt_during_an_outage_with_the_defaults(start, redis, fau
     (redis.start if fault == "kill" else redis.resume)()
     begun = time.monotonic()
     await_true(lambda: service.get("/readyz").status == 200, "the service recovers")
-    assert time.monotonic() - begun < 2
+    # The probe takes a lock, and the first lock on a restarted Redis waits for 1.5 s.
+    assert time.monotonic() - begun < (3.5 if fault == "kill" else 2)
 
 
 def test_locked_database_still_reports_duplicates(start, tmp_path):
