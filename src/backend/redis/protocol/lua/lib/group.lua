@@ -104,11 +104,7 @@ local function sweep_group(record)
       holder.expires_ms = now_ms + holder.longest_lease_ms
       table.insert(repaired, holder)
     end
-    -- The step would also lengthen a minimum hold, which counts from the grant.
-    if holder_end_ms(holder) > holder.expires_ms and holder.granted_ms + 0 > now_ms then
-      holder.granted_ms = format_integer(now_ms)
-      table.insert(repaired, holder)
-    end
+    if repair_min_hold(holder, now_ms) then table.insert(repaired, holder) end
     local end_ms = holder_end_ms(holder)
     first_expiry_ms, last_expiry_ms =
       math.min(first_expiry_ms, end_ms), math.max(last_expiry_ms, end_ms)
@@ -164,6 +160,7 @@ end
 -- Stores a new or changed holder in the group form, converting a plain (two-field) record if
 -- necessary. Returns the server's error, if any.
 local function save_in_group(record, holder)
+  repair_min_hold(holder, record.now_ms)
   local owner, end_ms = holder.owner, holder_end_ms(holder)
   local field, count_field = HOLDER_PREFIX .. owner, owner
   -- A holder without holds is a released one. parse_holder builds the same count_field, and both

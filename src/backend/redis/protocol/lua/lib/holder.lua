@@ -91,6 +91,16 @@ local function holder_end_ms(holder)
   return math.max(holder.expires_ms, holder.granted_ms + min_hold_ms)
 end
 
+-- A minimum hold counts from the grant, so a backward clock step would lengthen it. If the grant
+-- lies in the future, moves it to now. Returns whether it has changed the holder.
+local function repair_min_hold(holder, now_ms)
+  if holder.granted_ms + 0 <= now_ms or holder_end_ms(holder) == holder.expires_ms then
+    return false
+  end
+  holder.granted_ms = format_integer(now_ms)
+  return true
+end
+
 -- Returns whether the holder stays only for its minimum hold time, because it has released the lock
 -- or its lease has ended. Nobody works under such a holder.
 local function is_idle(holder, now_ms)
