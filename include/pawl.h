@@ -632,7 +632,7 @@ struct pawl_lock_options {
      * This timeout limits only the time in the queue. Every acquire makes one full attempt, so by
      * default a call can take 8.5 s if the store does not reply. Once the store is known to have
      * been down for 4 s, PAWL_NO_WAIT fails at once, and a wait ends at its timeout
-     * (docs/urls.md). */
+     * (docs/urls.md). Storing min_hold_ms takes one more request after the grant. */
     int64_t wait_ms;
     /* The maximum hold time, which stops hung work from keeping the lock for ever: lease_ms to
      * PAWL_MAX_HOLD_MAX_MS, or PAWL_UNLIMITED. After this time renewal stops, and the holder gets

@@ -664,9 +664,11 @@ void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns)
 }
 
 static int replace_part(struct pawl_lock *lock, size_t index);
+static void acquire_part(struct pawli_part *part);
 
 /* Ends an acquire with a minimum hold time. After a temporary error, an acquire that may still wait
- * releases its grant and starts again. It does so only once, so that a lasting error is reported.
+ * releases its grant and starts again, within its original time limits. It does so only once, so
+ * that a lasting error is reported.
  */
 static void on_min_hold_stored(struct pawli_part *part, int result, const char *detail)
 {
@@ -677,7 +679,8 @@ static void on_min_hold_stored(struct pawli_part *part, int result, const char *
     if (result < 0 && may_wait && pawli_wait_retries(result, false, false) &&
         !lock->acquire.has_restarted && replace_part(lock, 0) == 0) {
         lock->acquire.has_restarted = true;
-        pawli_part_request(lock->parts[0]);
+        lock->acquire_op.deadline_ns = pawli_part_result_deadline_ns(lock->parts[0]);
+        acquire_part(lock->parts[0]);
     } else {
         end_acquire(lock, result, detail);
     }

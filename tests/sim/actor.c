@@ -283,6 +283,9 @@ static void check_time(const struct call *call, int result)
         limit_ns += 40 * client->w->plan.latency_ns + 300 * SIM_MS;
     else if (limit_ns < try_ns)
         limit_ns = try_ns;
+    /* After its grant, an acquire stores its minimum hold time with one more request. */
+    if (call->min_hold_ms > 0 && result != PAWL_EBUSY)
+        limit_ns += try_ns;
     if (call->wait_ms != PAWL_FOREVER && client->disturbed_ns < call->observer.started_ns &&
         took_ns > limit_ns + 10 * SIM_MS)
         sim_fail(client->w, "I7: an acquire with a timeout of %lld ms took %lld ms",
