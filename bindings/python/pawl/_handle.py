@@ -108,8 +108,9 @@ class Handle(Hold, BlockManager["Handle"]):
         except LockLost as error:
             # A failed check alone proves no loss. A transaction whose snapshot is older than the
             # grant fails too, and its retry can succeed.
-            if error.reason == "fenced" and self._connection.blocking(self._has_ended_in_store):
-                self._reject(error)
+            if error.reason == "fenced":
+                if self._connection.blocking(self._has_ended_in_store):
+                    self._reject(error)
             raise
 
     async def assert_held_async(self, connection: object) -> None:
@@ -118,8 +119,9 @@ class Handle(Hold, BlockManager["Handle"]):
             with self._asserting() as sql:
                 await _transaction.run_async(connection, sql)
         except LockLost as error:
-            if error.reason == "fenced" and await asyncio.to_thread(self._has_ended_in_store):
-                self._reject(error)
+            if error.reason == "fenced":
+                if await asyncio.to_thread(self._has_ended_in_store):
+                    self._reject(error)
             raise
 
     @contextlib.contextmanager

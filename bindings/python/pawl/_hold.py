@@ -543,7 +543,9 @@ class Hold:
 
         Return False if the store has not replied.
         """
-        has_ended = not self._find_loss() and self._connection.blocking(self._has_ended_in_store)
+        if self._find_loss():
+            return True
+        has_ended = self._connection.blocking(self._has_ended_in_store)
         if has_ended:
             self._on_loss(native.ELOST_TAKEN)
         return has_ended is not None
