@@ -1,15 +1,24 @@
-"""Writes docs/benchmarks.md and its charts from benchmarks.md.in and the saved results."""
+"""Writes docs/benchmarks.md and its charts from benchmarks.md.in and the saved results.
 
+With the names of groups, it prints all figures of those groups instead.
+"""
+
+import argparse
 import sys
 from html import escape
 from pathlib import Path
 from statistics import median
 from string import Template
+from typing import Any
 
 HERE = Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE / "lib"))
 
 import results  # noqa: E402
+
+Samples = list[dict[str, Any]]
+Workloads = dict[str, dict[str, Samples]]  # by title and library
+Run = dict[str, Any]  # a file of results.py
 
 DOCS = HERE.parent / "docs"
 COLUMNS = {
@@ -53,7 +62,7 @@ GROUPS = {
     "dotnet": ".NET",
     "semaphore": ".NET",
     "flash_sale": "Flash sale",
-    "shop": "Carts during a sale",
+    "shop": "Carts",
     "python": "Python",
     "postgresql": "PostgreSQL",
     "redis": "Redis",
@@ -67,8 +76,9 @@ GROUPS = {
     "zookeeper_semaphore": "ZooKeeper",
     "files": "Files",
     "overload": "Overload",
-    "held": "Held locks",
+    "held": "Held",
 }
+OLDER = "older_pawl"  # the group for peers whose drivers the other runs lack
 LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
     "Grants/s": ["grants_s", "sales_s"],
     "Longest wait": ["max_wait_ms", "total_ms"],
@@ -78,6 +88,7 @@ LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
 TIE = 1.05
 HOT = "Hot lock, 1 ms critical section"
 WEB_WITHOUT_WORK = "`[Lock]`, 64 connections, no work"
+FROZEN_NODE = "Redlock: One caller, one node frozen"
 PANELS = [  # workload of the group "dotnet", column, subtitle
     ("One caller", "grants_s", "Grants per second; more is better"),
     ("64 callers, 64 locks", "grants_s", "Grants per second; more is better"),
@@ -117,35 +128,74 @@ def cell(samples, column):
     return f"{figure(samples, column):,.0f}"
 
 
+def short_cell(samples: Samples) -> str:
+    """Return the main figures of one library's samples."""
+    if not samples:
+        return ""
+    if failed := values_of(samples, "error"):
+        return f"{len(failed)} of {len(samples)} samples failed"
+    if values_of(samples, "served"):
+        return f"{cell(samples, 'served')} ({cell(samples, 'sales_s')})"
+    if values_of(samples, "server_ms"):
+        return f"{cell(samples, 'client_ms')} + {cell(samples, 'server_ms')}"
+    if rates := values_of(samples, "grants_s"):
+        text = f"{median(rates):,.0f} ±{(max(rates) - min(rates)) / 2 / (median(rates) or 1):.0%}"
+        wait_ms = cell(samples, "max_wait_ms")
+        return f"{text} ({wait_ms} ms)" if wait_ms else text
+    return f"{cell(samples, 'total_ms') or cell(samples, 'handoff_ms')} ms"
+
+
 def markdown(rows):
     return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 
 
+def figures_table(header: list[str], rows: list[list[str]]) -> str:
+    return markdown([header, ["---"] + ["--:"] * (len(header) - 1), *rows])
+
+
 def table(workload, candidates):
+    """Return a table with a row for each library, and all figures of one workload."""
     columns = [c for c in COLUMNS if any(values_of(s, c) for s in candidates.values())]
-    rows = [[workload, *map(COLUMNS.get, columns)], ["---"] + ["--:"] * len(columns)]
-    rows += [[name, *(cell(samples, c) for c in columns)] for name, samples in candidates.items()]
-    return markdown(rows)
+    rows = [[name, *(cell(samples, c) for c in columns)] for name, samples in candidates.items()]
+    return figures_table([workload, *map(COLUMNS.get, columns)], rows)
+
+
+def comparison(workloads: Workloads, title: str = "Grants/s") -> str:
+    """Return a table with a row for each workload and a column for each library."""
+    libraries = list(dict.fromkeys(name for row in workloads.values() for name in row))
+    rows = [
+        [workload, *(short_cell(candidates.get(name, [])) for name in libraries)]
+        for workload, candidates in workloads.items()
+    ]
+    return figures_table([title, *libraries], rows)
 
 
 def caption(run):
-    text = f"Commit {run['commit']}, {run['date']}, {run['cores']} cores"
+    text = f"{run['cores']} cores"
+    if "processor" in run:
+        text += f", {run['processor']}"
     if "seconds" in run:
         text += f", {run['repeats']} samples of {run['seconds']:g} s"
     return text
 
 
+def captioned(text: str, *runs: Run) -> str:
+    return f"{text}\n\n*{'; '.join(dict.fromkeys(map(caption, runs)))}.*"
+
+
 def tables(run):
-    return "\n\n".join([f"*{caption(run)}.*", *(table(*item) for item in run["workloads"].items())])
+    return captioned("\n\n".join(table(*item) for item in run["workloads"].items()), run)
+
+
+def compared(*runs: Run, title: str = "Grants/s") -> str:
+    workloads = {name: row for run in runs for name, row in run["workloads"].items()}
+    return captioned(comparison(workloads, title), *runs)
 
 
 def worst_of_overload(rows):
     """Return a sample with the worst value of each column in one store's flash sales."""
     samples = [sample for row in rows.values() for sample in row]
-    worst = {"of_capacity": min(figure(row, "of_capacity") for row in overloaded(rows).values())}
-    for column in ("late_ms", "errors", "free_ms", "drain_ms", "lost"):
-        worst[column] = max(values_of(samples, column))
-    return worst
+    return {c: max(values_of(samples, c)) for c in ("late_ms", "free_ms", "errors", "lost")}
 
 
 def overloaded(rows):
@@ -157,49 +207,79 @@ def is_store_table(rows):
     return any(values_of(samples, "of_capacity") for samples in rows.values())
 
 
-def flash_sale_tables(run):
-    """Like tables(), but two summaries replace the tables of the individual stores."""
-    stores, others = {}, {}
-    for title, rows in run["workloads"].items():
-        (stores if is_store_table(rows) else others)[title] = rows
-    rates = [["Grants/s", *stores], ["---"] + ["--:"] * len(stores)]
-    for name in dict.fromkeys(name for rows in stores.values() for name in overloaded(rows)):
-        rates.append([name, *(cell(rows.get(name, []), "grants_s") for rows in stores.values())])
-    worst = {store: [worst_of_overload(rows)] for store, rows in stores.items()}
-    return "\n\n".join(
-        [
-            f"*{caption(run)}.*",
-            markdown(rates),
-            table("Worst case", worst),
-            *(table(*item) for item in others.items()),
-        ]
-    )
+def lowest_rates(rows: dict[str, Samples]) -> dict[str, float]:
+    """Return the lowest throughput of each kind of lock in one store's overloaded flash sales."""
+    rates: dict[str, list[float]] = {}
+    for name, samples in overloaded(rows).items():
+        rates.setdefault(name.rpartition(",")[0], []).append(figure(samples, "grants_s"))
+    return {kind: min(values) for kind, values in rates.items()}
 
 
-def summary_figures(latest):
-    """Return the figures for the summary at the top of the page."""
-    networked = [
-        rows
-        for title, rows in latest["flash_sale"]["workloads"].items()
-        if is_store_table(rows) and title != "Files"
+def store_tables(run: Run) -> Workloads:
+    return {title: rows for title, rows in run["workloads"].items() if is_store_table(rows)}
+
+
+def flash_sale_table(run: Run) -> str:
+    """Return a table with a column for each store: its throughput, and its worst side effects."""
+    stores = store_tables(run)
+    rates = [lowest_rates(rows) for rows in stores.values()]
+    worst = [worst_of_overload(rows) for rows in stores.values()]
+    rows = [
+        [kind, *(f"{store[kind]:,.0f}" if kind in store else "" for store in rates)]
+        for kind in dict.fromkeys(kind for store in rates for kind in store)
     ]
+    rows += [[COLUMNS[c], *(cell([sample], c) for sample in worst)] for c in worst[0]]
+    return captioned(figures_table(["Grants/s", *stores], rows), run)
 
-    def rates(case):
-        return [
-            figure(samples, "grants_s")
-            for rows in networked
-            for name, samples in overloaded(rows).items()
-            if name.startswith(case)
-        ]
 
-    late_ms = max(worst_of_overload(rows)["late_ms"] for rows in networked)
-    web = latest["web"]["workloads"][WEB_WITHOUT_WORK]
+def shop_table(run: Run) -> str:
+    workloads = {name: row for name, row in run["workloads"].items() if name.endswith(" 2 ×")}
+    return captioned(comparison(workloads, "Other carts served (sales/s)"), run)
+
+
+def topologies_table(run: Run) -> str:
+    (setups,) = run["workloads"].values()
+    rows = {name: {"One caller": samples} for name, samples in setups.items()}
+    return captioned(comparison(rows), run)
+
+
+def stores_table(stores: dict[str, list[Run]]) -> str:
+    """Compare the runs of several stores in one table, with a column for pawl on each."""
+    workloads: Workloads = {}
+    for store, runs in stores.items():
+        for run in runs:
+            for name, candidates in run["workloads"].items():
+                workloads.setdefault(name, {}).update(
+                    (f"pawl on {store}" if library == "pawl" else library, samples)
+                    for library, samples in candidates.items()
+                )
+    return captioned(comparison(workloads), *(run for runs in stores.values() for run in runs))
+
+
+def prose_figures(runs: dict[str, Run]) -> dict[str, str]:
+    """Return the figures that the sentences of the page quote."""
+    stores = store_tables(runs["flash_sale"])
+    rates = [lowest_rates(rows)["Mutex"] for title, rows in stores.items() if title != "Files"]
+    web = runs["web"]["workloads"][WEB_WITHOUT_WORK]
     web_ratio = figure(web["pawl"], "grants_s") / figure(web["DistributedLock"], "grants_s")
+    waits_ms = {
+        name: figure(samples, "max_wait_ms")
+        for name, samples in runs["dotnet"]["workloads"][HOT].items()
+    }
+    older = runs[OLDER]["workloads"]
+    redisson_ratios = [
+        figure(row["pawl"], "grants_s") / figure(row["redisson"], "grants_s")
+        for row in older.values()
+        if values_of(row.get("redisson", []), "grants_s")
+    ]
     return {
-        "hot_lock_rates": f"{min(rates('Mutex')):.0f} to {max(rates('Mutex')):.0f}",
-        "slowest_of_50": f"{min(rates('50 processes')):.0f}",
-        "latest_refusal_ms": f"{late_ms:,.0f}",
+        "hot_lock_rates": f"{min(rates):.0f} to {max(rates):.0f}",
         "web_percent": f"{100 * web_ratio:.0f}",
+        "pawl_wait_ms": f"{waits_ms.pop('pawl'):,.0f}",
+        "peer_wait_ms": f"{min(waits_ms.values()):,.0f}",
+        "times_redisson": f"{min(redisson_ratios):.1f} to {max(redisson_ratios):.1f}",
+        "redisson_granted_twice": cell(older["Lost write"]["redisson"], "granted_twice"),
+        "redsync_frozen": f"{figure(older[FROZEN_NODE]['redsync'], 'grants_s'):,.0f}",
     }
 
 
@@ -218,45 +298,42 @@ def loss(candidates, column):
     return f"{ratio:.2f} × {name}" if is_behind else ""
 
 
-def losses(runs):
-    """Return a table of the workloads of (group, run) pairs in which a peer beats pawl."""
-    rows = [["Section", "Workload", *LOSS_COLUMNS], ["---"] * (2 + len(LOSS_COLUMNS))]
-    for group, run in runs:
-        for workload, candidates in run["workloads"].items():
-            cells = [
-                "".join(loss(candidates, column) for column in columns)
-                for columns in LOSS_COLUMNS.values()
-            ]
-            if any(cells):
-                rows.append([GROUPS[group], workload, *cells])
+def losses(workloads):
+    """Return a table of the workloads in which a peer beats pawl."""
+    rows = [["Workload", *LOSS_COLUMNS], ["---"] * (1 + len(LOSS_COLUMNS))]
+    for workload, candidates in workloads.items():
+        cells = [
+            "".join(loss(candidates, column) for column in columns)
+            for columns in LOSS_COLUMNS.values()
+        ]
+        if any(cells):
+            rows.append([workload, *cells])
     return markdown(rows)
 
 
-def only(run, peers):
-    """Reduce a run to the workloads of these peers, with pawl's rows for comparison."""
-    return run | {
-        "workloads": {
-            workload: {
-                name: samples
-                for name, samples in candidates.items()
-                if name in peers or name.startswith("pawl")
-            }
-            for workload, candidates in run["workloads"].items()
-            if peers & set(candidates)
-        }
+def sections(runs: dict[str, Run]) -> dict[str, str]:
+    """Return the tables of the page by their names in the template."""
+    current = {
+        f"{section}: {name}": candidates
+        for group, section in GROUPS.items()
+        for name, candidates in runs[group]["workloads"].items()
     }
-
-
-def earlier_section(runs):
-    if not runs:
-        return "There are none: the results above include every peer."
-    return "\n\n".join(
-        [
-            "The rows that pawl lost in these runs:",
-            losses(runs),
-            *(f"### {GROUPS[group]} at {run['commit']}\n\n{tables(run)}" for group, run in runs),
-        ]
-    )
+    ordered = {
+        GROUPS[group]: [runs[group], runs[f"{group}_semaphore"]] for group in ("etcd", "zookeeper")
+    }
+    return {
+        "losses": losses(current),
+        "older_losses": captioned(losses(runs[OLDER]["workloads"]), runs[OLDER]),
+        "dotnet": compared(runs["dotnet"], runs["semaphore"]),
+        "flash_sale": flash_sale_table(runs["flash_sale"]),
+        "shop": shop_table(runs["shop"]),
+        "topologies": topologies_table(runs["topologies"]),
+        "ordered": stores_table(ordered),
+        "redlock_and_files": stores_table({"Redlock": [runs["redlock"]], "files": [runs["files"]]}),
+        "held": compared(runs["held"], title="Client + server CPU, ms"),
+        **{group: compared(runs[group]) for group in ("web", "python", "postgresql", "redis")},
+        **{group: tables(runs[group]) for group in ("instructions", "failover", "overload")},
+    }
 
 
 def panel(title, subtitle, figures):
@@ -371,25 +448,21 @@ def readme_chart(run):
 
 
 def main():
-    latest = {group: results.load(results.FOLDER / f"{group}.json") for group in GROUPS}
-    sections, earlier = {group: tables(run) for group, run in latest.items()}, []
-    sections["flash_sale"] = flash_sale_tables(latest["flash_sale"])
-    for group in GROUPS:
-        for run, peers in results.earlier_runs(group, latest[group]):
-            earlier.append((group, only(run, peers)))
-            sections[group] += (
-                f"\n\nFor {', '.join(sorted(peers))}, see the [earlier results](#earlier-results)."
-            )
+    runs = {group: results.load(results.FOLDER / f"{group}.json") for group in (*GROUPS, OLDER)}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("groups", nargs="*", help=f"any of {', '.join(runs)}")
+    groups = parser.parse_args().groups
+    if unknown := set(groups) - set(runs):
+        parser.error(f"unknown group {', '.join(unknown)}; choose from {', '.join(runs)}")
+    if groups:
+        print("\n\n".join(tables(runs[group]) for group in groups))
+        return
     template = Template((HERE / "benchmarks.md.in").read_text("utf-8"))
-    page = template.substitute(
-        sections | summary_figures(latest),
-        losses=losses(latest.items()),
-        earlier=earlier_section(earlier),
-    )
+    page = template.substitute(sections(runs) | prose_figures(runs))
     (DOCS / "benchmarks.md").write_text(page, "utf-8")
-    (DOCS / "images/benchmark.svg").write_text(chart(latest["dotnet"]), "utf-8")
-    (DOCS / "images/flash-sale.svg").write_text(flash_sale_chart(latest["flash_sale"]), "utf-8")
-    (DOCS / "images/flash-sale-readme.svg").write_text(readme_chart(latest["flash_sale"]), "utf-8")
+    (DOCS / "images/benchmark.svg").write_text(chart(runs["dotnet"]), "utf-8")
+    (DOCS / "images/flash-sale.svg").write_text(flash_sale_chart(runs["flash_sale"]), "utf-8")
+    (DOCS / "images/flash-sale-readme.svg").write_text(readme_chart(runs["flash_sale"]), "utf-8")
 
 
 if __name__ == "__main__":

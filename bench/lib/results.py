@@ -3,26 +3,25 @@
 import datetime
 import json
 import os
+import re
 import subprocess
 from pathlib import Path
 
 FOLDER = Path(__file__).resolve().parents[1] / "results"
-EARLIER = FOLDER / "earlier"
-
-
-def libraries(run):
-    return {name for candidates in run["workloads"].values() for name in candidates}
 
 
 def load(path):
     return json.loads(path.read_text())
 
 
-def save(group, workloads, **settings):
-    """Replace a group's run. Keep the old one in earlier/ if it has a library that this one lacks.
+def processor() -> str:
+    """Return the processor's model, or its architecture where Linux names no model, as on ARM."""
+    model = re.search(r"^model name\s*: (.+)", Path("/proc/cpuinfo").read_text(), re.M)
+    return model[1] if model else os.uname().machine
 
-    `workloads` is {title: {library: [{column: value}, ...]}}.
-    """
+
+def save(group, workloads, **settings):
+    """Replace a group's run. `workloads` is {title: {library: [{column: value}, ...]}}."""
     commit = (
         subprocess.run(
             ["git", "rev-parse", "--short", "HEAD"], cwd=FOLDER, text=True, stdout=subprocess.PIPE
@@ -33,21 +32,8 @@ def save(group, workloads, **settings):
         "commit": commit,
         "date": str(datetime.date.today()),
         "cores": os.cpu_count(),
+        "processor": processor(),
         **settings,
         "workloads": workloads,
     }
-    path = FOLDER / f"{group}.json"
-    if path.exists() and libraries(old := load(path)) - libraries(run):
-        EARLIER.mkdir(exist_ok=True)
-        path.rename(EARLIER / f"{group}-{old['date']}-{old['commit']}.json")
-    path.write_text(json.dumps(run) + "\n")
-
-
-def earlier_runs(group, latest):
-    """Yield (run, peers), newest first, where `peers` are in no newer run of the group."""
-    seen = libraries(latest)
-    for path in sorted(EARLIER.glob(f"{group}-*.json"), reverse=True):
-        run = load(path)
-        if peers := libraries(run) - seen:
-            yield run, peers
-            seen |= peers
+    (FOLDER / f"{group}.json").write_text(json.dumps(run) + "\n")
