@@ -90,6 +90,18 @@ static void print_row(const struct pawl_lock_info *info, int columns, bool color
         (void)fputs("\033[0m", stdout);
 }
 
+/* Prints the array one lock at a time, because a JSON tree takes over 5 kB for each lock. */
+static void print_json(const struct pawl_lock_list *list)
+{
+    (void)putchar('[');
+    for (size_t i = 0; i < list->n_locks; i++) {
+        if (i > 0)
+            (void)putchar(',');
+        json_print_part(check_allocation(info_json(list->locks[i])));
+    }
+    (void)puts("]");
+}
+
 static void print_list(struct pawl_lock_list *list, bool strings)
 {
     struct winsize size = { 0 };
@@ -103,16 +115,13 @@ static void print_list(struct pawl_lock_list *list, bool strings)
     if (list->n_locks > 1)
         qsort(list->locks, list->n_locks, sizeof *list->locks, compare_age);
     if (common_options.json) {
-        json_t *array = json_array();
-
-        for (size_t i = 0; i < list->n_locks; i++)
-            (void)json_array_append_new(array, info_json(list->locks[i]));
-        json_print(array);
+        print_json(list);
     } else if (list->n_locks == 0) {
         print_notice(strings || !store_is_redis()
                          ? _("no locks")
                          : _("no locks; add --strings to include SET NX locks"));
     } else {
+        const void *mark = format_mark();
         bool has_waiters = false;
 
         (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
@@ -120,6 +129,7 @@ static void print_list(struct pawl_lock_list *list, bool strings)
                    format_fixed("N", _("HELD"), _("LEFT"), _("QUEUE"), _("STATE")), size.ws_col);
         for (size_t i = 0; i < list->n_locks; i++) {
             print_row(list->locks[i], size.ws_col, use_color());
+            format_free_since(mark);
             has_waiters |= list->locks[i]->n_waiters > 0;
         }
         if (has_waiters)

@@ -360,10 +360,15 @@ json_t *info_json(const struct pawl_lock_info *info)
     return object;
 }
 
-void json_print(json_t *value)
+void json_print_part(json_t *value)
 {
     if (value != NULL)
         (void)json_dumpf(value, stdout, JSON_COMPACT | JSON_ENSURE_ASCII);
-    (void)putchar('\n');
     json_decref(value);
+}
+
+void json_print(json_t *value)
+{
+    json_print_part(value);
+    (void)putchar('\n');
 }

@@ -91,7 +91,10 @@ json_t *info_json(const struct pawl_lock_info *info);
 /* Sets the member "name" of @object to the escaped lock name. If escaping has changed the name,
  * also sets "name_hex" to its exact bytes. */
 void json_set_name(json_t *object, const char *name, size_t name_len);
-/* Prints @value on stdout as one line of ASCII JSON, and drops the caller's reference to it. */
+/* Prints @value on stdout as ASCII JSON without a newline, and drops the caller's reference to it.
+ */
+void json_print_part(json_t *value);
+/* Like json_print_part(), but ends the line. */
 void json_print(json_t *value);
 
 #endif

@@ -1,4 +1,4 @@
-/* Formats values as strings that are never freed. See format.h. */
+/* Formats values as strings that callers need not free. See format.h. */
 #include "output/format.h"
 
 #include <stdarg.h>
@@ -15,8 +15,8 @@
 #include "output/printable.h"
 #include "support/duration.h"
 
-/* Formatted strings are never freed. This list keeps them reachable, so that leak checkers do not
- * report them. */
+/* The formatted strings, newest first. The list also keeps them reachable, so that leak checkers do
+ * not report them. */
 static struct formatted_text {
     struct formatted_text *next;
     char text[];
@@ -47,6 +47,21 @@ char *format_text(const char *fmt, ...)
     text = format_text_va(fmt, ap);
     va_end(ap);
     return text;
+}
+
+const void *format_mark(void)
+{
+    return all_texts;
+}
+
+void format_free_since(const void *mark)
+{
+    while (all_texts != mark) {
+        struct formatted_text *entry = all_texts;
+
+        all_texts = entry->next;
+        free(entry);
+    }
 }
 
 const char *format_duration(int64_t ms)

@@ -1,5 +1,5 @@
 /* Formats values as text. The results live until the program exits, so callers need no buffers and
- * free nothing. Running out of memory ends the program. Not thread-safe. */
+ * need not free them. Running out of memory ends the program. Not thread-safe. */
 #ifndef CLI_OUTPUT_FORMAT_H
 #define CLI_OUTPUT_FORMAT_H
 
@@ -9,6 +9,11 @@
 
 char *format_text(const char *fmt, ...) __attribute__((format(printf, 1, 2)));
 char *format_text_va(const char *fmt, va_list ap) __attribute__((format(printf, 1, 0)));
+/* Returns a mark for format_free_since(). */
+const void *format_mark(void);
+/* Frees all results that were formatted after @mark was taken, as after each row of a long table.
+ */
+void format_free_since(const void *mark);
 /* Formats a duration for people, for example as "350ms" or "3m20s". */
 const char *format_duration(int64_t ms);
 /* Formats a Unix time in milliseconds as UTC, for example "2026-11-29T15:54:43Z". */
