@@ -637,7 +637,10 @@ void pawli_leases_send_renewals(struct pawl_client *client)
 
 /* Returns the event that sets a shared lease to what its handles need, leaving out @except. The
  * lease gets the longest length that any handle has, and is renewed unless all have
- * PAWL_NO_RENEW. */
+ * PAWL_NO_RENEW.
+ *
+ * When a handle leaves, the others cannot need more than the lease has. The search then ends once
+ * they need that much, so that a release does not cost more with each level of re-entry. */
 static struct pawli_lease_fsm_event combine_parts(struct pawli_lease *lease,
                                                   const struct pawli_part *except)
 {
@@ -649,6 +652,9 @@ static struct pawli_lease_fsm_event combine_parts(struct pawli_lease *lease,
         event.lease_ms = MAX(event.lease_ms, part->lease_ms);
         if ((part->hold.flags & PAWL_NO_RENEW) == 0)
             event.renew = true;
+        if (except != NULL && event.lease_ms == lease->fsm.lease_ms &&
+            event.renew == lease->fsm.renew_on)
+            break;
     }
     return event;
 }
