@@ -39,6 +39,63 @@ TEST(missing_modes_are_refused)
            supports(PAWL_CAP_MIN_HOLD) ? PAWL_OK : PAWL_ENOTSUP);
 }
 
+/* With so many holders, a store may list only the last of them. */
+#define MANY_HOLDERS 48
+
+static void acquire_many_times(struct pawl_lock_options options, struct pawl_lock **locks)
+{
+    for (int i = 0; i < MANY_HOLDERS; i++) {
+        locks[i] = acquire(i % 2 == 0 ? client_a : client_b, options);
+        options.owner = NULL;
+    }
+}
+
+TEST(semaphore_with_many_holders_keeps_its_limit)
+{
+    struct pawl_lock_options options = permit(NULL, MANY_HOLDERS + 1);
+    struct pawl_lock *locks[MANY_HOLDERS];
+    struct waiter waiter;
+
+    REQUIRE(PAWL_CAP_SEMAPHORE);
+    acquire_many_times(options, locks);
+    EXPECT(try_acquire(client_a, permit(NULL, 2 * MANY_HOLDERS)), PAWL_EMODE);
+    EXPECT(try_acquire(client_a, options), PAWL_OK);
+    struct pawl_lock *last = acquire(client_b, options);
+    EXPECT(try_acquire(client_b, options), PAWL_EBUSY);
+    enqueue(&waiter, client_a, options);
+    assert_int_equal(count_waiters(), 1);
+    assert_false(waiter_is_done(&waiter));
+    EXPECT(release(last), PAWL_OK);
+    expect_grant_and_release(&waiter);
+    for (int i = MANY_HOLDERS - 1; i >= 0; i--) {
+        EXPECT(release(locks[i]), PAWL_OK);
+        EXPECT(try_acquire(client_a, options), PAWL_OK);
+    }
+}
+
+TEST(writer_behind_many_readers_waits_for_all_and_stops_new_ones)
+{
+    struct pawl_lock *locks[MANY_HOLDERS];
+    struct waiter writer;
+
+    REQUIRE(PAWL_CAP_SHARED);
+    acquire_many_times(reader(owner), locks);
+    if (supports(PAWL_CAP_SHARED_OWNER)) {
+        struct pawl_lock *inner = acquire(client_b, reader(owner));
+
+        assert_int_equal(pawl_lock_token(inner), pawl_lock_token(locks[0]));
+        EXPECT(release(inner), PAWL_STILL_HELD);
+        EXPECT(try_acquire(client_b, options_for(owner)), PAWL_EUPGRADE);
+    }
+    enqueue(&writer, client_b, options_for(NULL));
+    EXPECT(try_acquire(client_a, reader(NULL)), PAWL_EBUSY);
+    for (int i = MANY_HOLDERS - 1; i >= 0; i--) {
+        assert_false(waiter_is_done(&writer));
+        EXPECT(release(locks[i]), PAWL_OK);
+    }
+    expect_grant_and_release(&writer);
+}
+
 TEST(readers_exclude_only_writers)
 {
     REQUIRE(PAWL_CAP_SHARED);

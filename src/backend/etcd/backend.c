@@ -45,6 +45,8 @@
  * which are revoked after use. Each lease length needs its own shared lease, so a client with many
  * different lengths would otherwise leave one lease behind for almost every write. */
 #define OPEN_LEASES_MAX 8
+/* The newest holders are often the first to leave, and an anchor that has left costs a request. */
+#define ANCHOR_DEPTH 16
 #define ABORT_KEY_SIZE (PAWLI_ETCD_ROOT_SIZE + 64)
 
 static const struct pawli_grpc_method lease_grant = { "/etcdserverpb.Lease/LeaseGrant",
@@ -269,7 +271,7 @@ static void finish_list(struct operation *op)
         (void)remove_new_entry(op, NULL);
         finish(op, rc,
                rc == PAWL_EVERSION ? PAWLI_ETCD_OFFSET_KEY " must be a number up to 2^52" : NULL);
-    } else if (request->n_entries > 0 && op->entries[0].key[0] == '\0' &&
+    } else if (request->n_entries > 0 && request->n_omitted == 0 && op->entries[0].key[0] == '\0' &&
                (request->id == NULL || op->entries[0].session == 0)) {
         /* The name's range holds keys that are not lock entries, so it belongs to an application.
          * If this request has just created an entry there, remove it before reporting the error:
@@ -413,6 +415,7 @@ static bool send_transaction(struct operation *op)
     if (request->wants_list) {
         list.key = write.keys.first;
         list.range_end = write.keys.end;
+        list.min_create_revision = request->list_from;
         list.sort_order = SORT_DESCENDING;
         list.sort_target = SORT_BY_CREATE_REVISION;
         offset.key = pawli_etcd_bytes(op->etcd->offset_key);
@@ -683,6 +686,7 @@ static const struct pawli_ordered_transport transport = {
     .foreign_layout = "etcd",
     .entries_expire = true,
     .watches_queue = true,
+    .anchor_depth = ANCHOR_DEPTH,
     .submit = submit,
     .watch = pawli_etcd_watch,
     .unwatch = pawli_etcd_unwatch,

@@ -114,6 +114,9 @@ int pawli_etcd_decode_list(const Pawli__TxnReply *reply, size_t prefix_len,
     if (*ret_entries == NULL)
         return PAWL_ENOMEM;
     request->n_entries = list->n_kvs;
+    /* An invalid count that is too low becomes a huge number, so the recipe discards the list. */
+    if (request->list_from != 0)
+        request->n_omitted = (size_t)list->count - list->n_kvs;
     request->revision = reply->header->revision;
     /* The reply has the newest key first, so reverse it to get the order of the queue. */
     for (size_t i = 0; i < list->n_kvs; i++)

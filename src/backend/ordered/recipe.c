@@ -41,6 +41,7 @@
 #include "backend/admin.h"
 #include "backend/backend.h"
 #include "backend/freeze.h"
+#include "backend/ordered/anchor.h"
 #include "backend/ordered/record.h"
 #include "backend/ordered/view.h"
 #include "core/backoff.h"
@@ -183,6 +184,7 @@ struct attempt {
     char *value;
     struct hold *hold;             /* the hold that ADD_HOLD or DROP_HOLD writes */
     struct pawli_renewal *renewal; /* the renewal that the reply to RENEW completes */
+    struct pawli_anchor anchor;    /* the holder at which the requested list begins, if any */
     bool lists_for_view;           /* the reply's list also refreshes the client's cached queue */
     bool doubted; /* the entry may have changed meanwhile, so read it again after the reply */
 };
@@ -766,7 +768,7 @@ static void acknowledge_write(struct contender *c)
     }
 }
 
-static int apply_success(struct contender *c)
+static int apply_success(struct contender *c, bool has_list)
 {
     const struct pawli_ordered_request *request = &c->request;
     enum pawl_mode old_mode = c->entry.mode;
@@ -775,12 +777,13 @@ static int apply_success(struct contender *c)
     case PAWLI_ORDERED_READ:
         return apply_entry(c, &request->entry);
     case PAWLI_ORDERED_LIST:
-        apply_list(c);
+        if (has_list)
+            apply_list(c);
         return 0;
     case PAWLI_ORDERED_CREATE:
         if (apply_entry(c, &request->entry) < 0)
             return PAWL_ENOMEM;
-        if (request->wants_list)
+        if (has_list)
             apply_list(c);
         break;
     case PAWLI_ORDERED_UPDATE:
@@ -854,6 +857,8 @@ static void record_error(struct contender *c, int result)
 static void finish_attempt(struct contender *c, int result, const char *detail)
 {
     struct attempt *attempt = &c->attempt;
+    bool has_list = result == 0 && c->request.wants_list &&
+                    pawli_anchor_accept_list(c->store, &attempt->anchor, &c->request);
 
     if (attempt->hold != NULL && may_have_written(c, result))
         attempt->hold->maybe_written = true;
@@ -864,10 +869,11 @@ static void finish_attempt(struct contender *c, int result, const char *detail)
         c->store->stats.round_trip_ns = c->store->replied_ns - attempt->sent_ns;
     }
     if (result == 0 && attempt->purpose != EVICT)
-        result = apply_success(c);
+        result = apply_success(c, has_list);
+    has_list &= result == 0;
     if (attempt->lists_for_view)
-        pawli_view_end_list(c->view, result == 0 ? &c->request : NULL);
-    if (attempt->purpose == EVICT || (result != 0 && c->request.wants_list))
+        pawli_view_end_list(c->view, has_list ? &c->request : NULL);
+    if (attempt->purpose == EVICT || (c->request.wants_list && !has_list))
         c->must_list = true;
     if (result != 0 && attempt->purpose == RENEW)
         pawli_list_append(&c->renewals, &attempt->renewal->link);
@@ -987,12 +993,18 @@ static bool ends_before_view_is_current(const struct contender *c, const struct 
 static void request_list(struct contender *c, enum pawli_ordered_op op)
 {
     struct pawli_ordered_request *request = &c->request;
+    bool for_writer = false;
 
     request->may_lag = !has_try_acquire(c);
     request->knows_offset = c->view->knows_offset;
     request->token_offset = c->view->token_offset;
-    FOR_EACH_HOLD (h, c)
+    FOR_EACH_HOLD (h, c) {
         request->for_reader |= h->base.mode == PAWL_MODE_SHARED;
+        for_writer |= h->base.mode == PAWL_MODE_EXCLUSIVE;
+    }
+    if (!for_writer)
+        c->attempt.anchor = pawli_anchor_find(c->store, c->view->name);
+    request->list_from = c->attempt.anchor.created;
     c->must_list = false;
     c->attempt.lists_for_view =
         !c->view->is_listing && (op == PAWLI_ORDERED_CREATE || is_waiter(c->state));

@@ -21,6 +21,7 @@
 
 #include "backend/admin.h"
 #include "backend/backend.h"
+#include "backend/ordered/anchor.h"
 #include "core/lock_name.h"
 #include "util/buf.h"
 #include "util/list.h"
@@ -76,7 +77,9 @@ enum pawli_ordered_op {
     /* Finds the entry with the request's `id`, and returns it in the request's `entry`. If no such
      * entry exists, sets entry.created to 0. */
     PAWLI_ORDERED_READ,
-    /* Returns the lock's entries in queue order, including those that other libraries wrote. */
+    /* Returns the lock's entries in queue order, including those that other libraries wrote. If
+     * they all hold the lock and one more could join, a list without wants_details or only_holders
+     * may begin at any entry up to the caller's own. */
     PAWLI_ORDERED_LIST,
     /* Appends an entry with the request's `id`, `value` and `lease_ms`, and with the mode and limit
      * of `entry`. Returns the new entry in `entry`. After an error, the recipe looks for the id
@@ -145,10 +148,13 @@ struct pawli_ordered_request {
     /* To inspect or revoke: the first PAWL_INFO_LIST_MAX holders in the list must have
      * remaining_ms. */
     bool is_inspection;
+    /* If not 0, the list leaves out the entries that were created before this revision, and
+     * n_omitted counts them. Only set for a transport with anchor_depth. */
+    int64_t list_from;
 
     /* The result of a request with wants_list: the entries in queue order. */
     const struct pawli_entry *entries;
-    size_t n_entries;
+    size_t n_entries, n_omitted;
     /* The store's revision when it read the list. Watches report the changes after this
      * revision. */
     int64_t revision;
@@ -218,6 +224,9 @@ struct pawli_ordered_transport {
      * that skips waiters must set this: the cached list can contain a waiter that was skipped, and
      * deleting the entries ahead of that waiter would grant it a lock that another owner has. */
     bool reports_grants;
+    /* If not 0, the transport supports list_from. In a queue of more than twice this many holders,
+     * a list then begins this many entries before the end of the previous one. See anchor.h. */
+    size_t anchor_depth;
 
     /* Starts a request. Either returns an error, or returns 0 and calls request->done later, within
      * the connect and command timeouts. */
@@ -283,6 +292,8 @@ struct pawli_ordered_store {
      * transport's first error. 0 while the store replies. */
     int64_t silent_since_ns;
     bool closing;
+
+    struct pawli_anchor anchors[PAWLI_ANCHORS]; /* private to anchor.c; by the hash of the name */
 };
 
 /* Initializes every member of `store`. Minimum holds, re-entry from other clients, detach and

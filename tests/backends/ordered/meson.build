@@ -12,3 +12,5 @@ test('memory',
   executable('test_memory', 'test_memory.c', dependencies: [libpawl_dep, cmocka_dep]),
   suite: 'backends',
   env: test_env)
+
+executable('workload', 'workload.c', dependencies: libpawl_dep)

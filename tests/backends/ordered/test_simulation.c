@@ -720,6 +720,7 @@ static struct settings settings_for(struct settings base, uint64_t seed)
     base.delay_max_ns = (seed % 7 < 3 ? 2 : 30) * MS;
     base.has_late_writes = !base.has_sessions && base.loss_ppm > 0 && seed % 2 == 1;
     base.shares_leases = !base.has_sessions && !base.skips_waiters && seed % 4 >= 2;
+    base.anchor_depth = !base.has_sessions && !base.skips_waiters && seed % 5 != 0;
     base.has_no_watches = base.skips_waiters;
     base.notifies = base.skips_waiters && seed % 4 >= 2;
     return base;
@@ -757,6 +758,7 @@ static void check_coverage(struct settings base, const int64_t n_occurred[N_OCCU
         [DID_LOSE_REQUEST] = { "lost request", is_lossy },
         [DID_LOSE_REPLY] = { "lost reply", is_lossy },
         [DID_WRITE_LATE] = { "late write", is_lossy && has_leases },
+        [DID_OMIT_HOLDERS] = { "list without its first holders", has_leases },
     };
 
     for (int i = 0; i < N_OCCURRENCES; i++)
@@ -1475,6 +1477,58 @@ static void shared_lease_from_before_a_freeze_is_not_reused(void **state)
     cut_all_and_stop();
 }
 
+static struct job *new_sharer(int client, int limit, int64_t work_ns)
+{
+    struct job *job = job_new(client, limit, work_ns);
+
+    if (limit == 0)
+        job->hold.mode = PAWL_MODE_SHARED;
+    return job;
+}
+
+static void list_of_many_holders_begins_near_its_end(void **state)
+{
+    (void)state;
+    for (int limit = 0; limit <= 40; limit += 40) {
+        start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS, .anchor_depth = 2 });
+        for (int i = 0; i < 40; i++) {
+            int64_t n_listed = world.n_listed_entries;
+
+            (void)acquire_now(new_sharer(0, limit, 1000 * MS));
+            if (i + 1 != limit) /* the list for the last permit is complete */
+                assert_in_range(world.n_listed_entries - n_listed, 1, 5);
+        }
+        struct job *extra = job_start(new_sharer(0, limit, 1000 * MS));
+        world_run(50 * MS);
+        assert_true(extra->state == (limit == 0 ? HOLDING : ACQUIRING));
+        stop();
+    }
+}
+
+/* A store that was restored from a backup can have other entries at and before that revision. */
+static void short_list_is_discarded_unless_it_begins_at_the_anchor(void **state)
+{
+    const struct pawli_anchor anchor = { .created = 7, .key = "a" };
+    const struct pawli_entry firsts[] = {
+        { .created = 7, .key = "a", .mode = PAWL_MODE_SHARED },
+        { .created = 7, .key = "b", .mode = PAWL_MODE_SHARED },
+        { .created = 8, .key = "a", .mode = PAWL_MODE_SHARED },
+    };
+
+    (void)state;
+    start(0, (struct settings){ .n_clients = 1, .delay_max_ns = MS, .anchor_depth = 2 });
+    for (size_t i = 0; i < 3; i++) {
+        struct pawli_ordered_request reply = { .name = world.name,
+                                               .list_from = 7,
+                                               .entries = &firsts[i],
+                                               .n_entries = 1,
+                                               .n_omitted = 9 };
+
+        assert_int_equal(pawli_anchor_accept_list(&world.clients->store, &anchor, &reply), i == 0);
+    }
+    stop();
+}
+
 static void queue_again(struct job *job)
 {
     struct job *next;
@@ -1715,6 +1769,8 @@ int main(void)
         cmocka_unit_test(reentry_does_not_move_a_lock_to_an_older_shared_lease),
         cmocka_unit_test(reentry_does_not_shorten_the_next_entry_on_the_same_lease),
         cmocka_unit_test(shared_lease_from_before_a_freeze_is_not_reused),
+        cmocka_unit_test(list_of_many_holders_begins_near_its_end),
+        cmocka_unit_test(short_list_is_discarded_unless_it_begins_at_the_anchor),
         cmocka_unit_test(cost_of_a_grant_does_not_grow_with_the_queue),
         cmocka_unit_test(overload_loses_no_lock_and_ends_with_the_burst),
         cmocka_unit_test(overloaded_lock_keeps_serving),

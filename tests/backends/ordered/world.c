@@ -435,12 +435,45 @@ static int execute_and_skip(struct message *message)
     return result;
 }
 
+static void omit_first_entry(struct pawli_ordered_request *request)
+{
+    request->entries++;
+    request->n_entries--;
+    world.n_occurred[DID_OMIT_HOLDERS]++;
+}
+
+/* Like PostgreSQL: while one more holder could join, the list begins as late as it may. */
+static void omit_holders(struct pawli_ordered_request *request)
+{
+    const struct pawli_entry *entries = request->entries;
+    size_t n = request->n_entries;
+
+    if (n == 0 || request->wants_details || request->only_holders ||
+        pawli_count_holders(entries, n) < n || n == pawli_capacity(entries->mode, entries->limit))
+        return;
+    while (request->n_entries > 1 && strcmp(request->entries->key, request->id) != 0)
+        omit_first_entry(request);
+}
+
 static int execute(struct message *message)
 {
+    struct pawli_ordered_request *request = &message->copy;
+    int result;
+
     if (world.settings.has_sessions)
         return execute_in_session(message);
-    return world.settings.skips_waiters ? execute_and_skip(message)
-                                        : execute_with_shared_leases(message);
+    if (world.settings.skips_waiters) {
+        result = execute_and_skip(message);
+        if (world.settings.notifies)
+            omit_holders(request);
+        return result;
+    }
+    result = execute_with_shared_leases(message);
+    while (request->n_entries > 0 && request->entries->created < request->list_from) {
+        omit_first_entry(request);
+        request->n_omitted++;
+    }
+    return result;
 }
 
 static void expire_session(struct client *client)
@@ -465,6 +498,7 @@ static void deliver_reply(struct pawli_timer *timer)
         request->entry = message->copy.entry;
         request->entries = message->copy.entries;
         request->n_entries = message->copy.n_entries;
+        request->n_omitted = message->copy.n_omitted;
         request->revision = message->copy.revision;
         request->still_queued = message->copy.still_queued;
         request->list_again_ns = world.settings.has_no_watches ? 100 * MS : 0;
@@ -695,6 +729,7 @@ void world_start(uint64_t seed, struct settings settings)
 
     transport.entries_expire = transport.watches_queue = !settings.has_sessions;
     transport.reports_grants = settings.skips_waiters;
+    transport.anchor_depth = settings.anchor_depth;
     transport.watch = settings.has_no_watches ? NULL : start_watch;
     client_env = (struct pawli_store_env){ .loop = world.loop,
                                            .options = &options,

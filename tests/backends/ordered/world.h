@@ -22,6 +22,7 @@ struct settings {
     bool has_late_writes; /* a write may take effect after it has failed */
     bool has_no_watches;  /* as on PostgreSQL behind a pooler, waiters list the queue again */
     bool shares_leases;   /* as on etcd, a write may get the rest of a lease that began earlier */
+    size_t anchor_depth;  /* as on etcd, a list may begin at a holder that the client knows */
     /* As on PostgreSQL and files, a removal skips the waiters whose client looks dead, and reports
      * the grants. The server takes a client that is cut off for dead. Needs has_no_watches. */
     bool skips_waiters;
@@ -76,6 +77,7 @@ enum occurrence {
     DID_LOSE_REQUEST,
     DID_LOSE_REPLY,
     DID_WRITE_LATE,
+    DID_OMIT_HOLDERS,
     N_OCCURRENCES
 };
 

@@ -328,6 +328,28 @@ def test_requests_read_few_rows_of_a_long_queue(one, kind):
         assert one.sql(rows_read) - before < 500
 
 
+@pytest.mark.parametrize("kind", [SHARED, (2, 400)], ids=str)
+def test_joining_and_leaving_many_holders_reads_them_once(one, kind):
+    holders = [one.create(kind) for _ in range(300)]
+    replies = []
+    rows_read = one.count_rows_read(lambda: replies.append(one.send("create", new_entry(kind))))
+    last, own = replies[0].entries
+    assert last.token == holders[-1].token and rows_read < 350
+    assert one.count_rows_read(lambda: one.send("remove", own)) < 350
+
+
+@pytest.mark.parametrize("kind", [EXCLUSIVE, SHARED, TWO_PERMITS, THREE_PERMITS], ids=str)
+@pytest.mark.parametrize("held", [SHARED, THREE_PERMITS], ids=str)
+def test_list_omits_holders_only_while_another_could_join(one, held, kind):
+    queue = [one.create(held), one.create(held)]
+    assert tokens(one.queue()) == tokens(queue[1:])
+    assert tokens(one.send("list", queue[0]).entries) == tokens(queue)
+    *ahead, added = one.send("create", new_entry(kind)).entries
+    assert tokens(ahead) == tokens(queue[1:] if kind == held else queue)
+    assert tokens(one.queue()) == tokens([added] if kind == held == SHARED else [*queue, added])
+    assert tokens(one.send("inspect", new_entry()).entries) == tokens([*queue, added])
+
+
 def test_every_client_of_a_waiting_owner_is_notified(one, other):
     holder = one.create()
     other.channel = "first"
@@ -433,7 +455,7 @@ def test_removal_skips_only_disconnected_rows_that_would_get_the_lock(
         reply = one.send("remove", queue.pop(rng.randrange(len(queue))))
         while skipped := (set(holders_of(queue)) - before) & disconnected:
             queue = [entry for entry in queue if entry not in skipped]
-        assert tokens(one.queue()) == tokens(queue)
+        assert tokens(one.send("inspect", new_entry()).entries) == tokens(queue)
         assert tokens(reply.entries) == tokens(e for e in holders_of(queue) if e not in before)
 
 

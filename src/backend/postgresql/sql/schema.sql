@@ -498,6 +498,21 @@ BEGIN
                      ORDER BY token OFFSET 32 LIMIT 1), pawl.no_token());
 END $$;
 
+-- Given the first row of a queue, returns whether all rows hold the lock and one more could join
+-- them. It reads no further than the first waiter, or than a semaphore's limit.
+CREATE OR REPLACE FUNCTION pawl.has_room(front pawl.entry) RETURNS boolean
+LANGUAGE plpgsql AS $$
+BEGIN
+    IF front.mode = 1 THEN
+        RETURN NOT EXISTS (SELECT FROM pawl.entry
+                           WHERE name = front.name AND token > front.token AND mode <> 1);
+    END IF;
+    RETURN (SELECT count(*) FILTER (WHERE permits = front.permits) = count(*)
+                   AND count(*) < front.permits
+            FROM (SELECT permits FROM pawl.entry WHERE name = front.name AND token >= front.token
+                  ORDER BY token LIMIT front.permits) queue);
+END $$;
+
 -- Returns the owner's row in the queue that begins with `front`, unless that row is marked as
 -- ended. The name is compared with IS NOT DISTINCT FROM, which no index serves. With "=", the
 -- planner could choose the primary key and read the whole queue.
@@ -576,9 +591,9 @@ BEGIN
     PERFORM pawl.commit_durably();
 END $$;
 
--- Formats a list of the queue: the rows before list_end, and the caller's own row. One exclusive
--- placeholder with version 0 stands for all omitted rows. It shows one second of remaining time, so
--- that the client then lists again, in case an omitted row has expired.
+-- Formats a list of the queue: the rows from r.min_token up to list_end, and the caller's own row.
+-- One exclusive placeholder with version 0 stands for the rows from list_end on. It shows one second
+-- of remaining time, so that the client then lists again, in case one of those rows has expired.
 CREATE OR REPLACE FUNCTION pawl.format_list(r pawl.request_v1, b pawl.batch, list_end bigint,
                                             own pawl.entry)
 RETURNS text LANGUAGE plpgsql AS $$
@@ -629,6 +644,7 @@ RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     front       pawl.entry;
     own         pawl.entry;
+    listed      pawl.request_v1; -- the request, with the token at which its list begins
     list_end    bigint;
     last_token  bigint;
     has_expired boolean;
@@ -639,10 +655,26 @@ BEGIN
     IF FOUND THEN
         r.min_token := front.token;
         own := pawl.find_owner(front, r.id);
+        IF r.op = 'create' OR r.op = 'list' AND front.mode <> 0 THEN
+            SELECT token INTO last_token FROM pawl.entry
+            WHERE name = r.name AND token >= front.token ORDER BY token DESC LIMIT 1;
+        END IF;
         IF r.lists THEN
-            list_end := CASE r.op WHEN 'inspect' THEN pawl.no_token() ELSE pawl.list_end(front) END;
+            listed := r;
+            IF r.op = 'inspect' THEN
+                list_end := pawl.no_token();
+            -- If nobody waits, and a new row will not wait either, the last row tells the client as
+            -- much as all rows. Leave out the holders ahead of it, or ahead of the caller's own row.
+            ELSIF front.mode <> 0 AND front.token <> last_token
+                  AND (r.op = 'list' OR (r.mode, r.permits) = (front.mode, front.permits))
+                  AND pawl.has_room(front) THEN
+                listed.min_token := coalesce(own.token, last_token);
+                list_end := pawl.no_token();
+            ELSE
+                list_end := pawl.list_end(front);
+            END IF;
             has_expired := EXISTS (
-                SELECT FROM pawl.entry WHERE name = r.name AND token >= front.token
+                SELECT FROM pawl.entry WHERE name = r.name AND token >= listed.min_token
                 AND token < list_end AND expires_at <= b.expired_until);
         END IF;
         IF expires_rows AND (has_expired OR own.expires_at <= b.expired_until) THEN
@@ -667,11 +699,7 @@ BEGIN
             unused := pg_try_advisory_lock(1885435758, hashtext(b.channel));
         END IF;
         IF r.lists THEN
-            list := pawl.format_list(r, b, list_end, own);
-        END IF;
-        IF r.op = 'create' THEN
-            SELECT token INTO last_token FROM pawl.entry
-            WHERE name = r.name AND token >= front.token ORDER BY token DESC LIMIT 1;
+            list := pawl.format_list(listed, b, list_end, own);
         END IF;
     END IF;
 
@@ -782,6 +810,12 @@ BEGIN
         RETURN NULL;
     END IF;
     -- If a semaphore's holder has left, only the row that moves up to the last permit is new.
+    -- Counting the rows is the fastest way to find that there is no such row.
+    IF is_same_kind AND NOT EXISTS (
+        SELECT FROM pawl.entry WHERE name = front.name AND token >= front.token
+        OFFSET front.permits - 1) THEN
+        RETURN NULL;
+    END IF;
     last_holder := pawl.last_holder(front);
     RETURN ARRAY(SELECT e FROM (
                      SELECT e FROM pawl.entry e
