@@ -79,6 +79,7 @@ def order_service(number, port, store_url, database):
             database,
             "--instance",
             f"orders-{number}",
+            "--demo",
         ],
         RUN_DIR / f"orders-{number}.log",
         lambda: responds(port + number, "/readyz"),
@@ -123,7 +124,7 @@ def print_instructions(options, store):
     order = """-H 'Content-Type: application/json' -d '{"orderId":"1001","userId":"u001"}'"""
     print(
         f"Three order services share port {port}. Their own ports are {port + 1} to {port + 3}.",
-        f"Demo page: http://127.0.0.1:{port}/",
+        f'Demo page: http://127.0.0.1:{port}/ (press "Run both" to start a flash sale)',
         f"Dashboard: http://127.0.0.1:{port + DASHBOARD_OFFSET}/",
         f"Logs and PIDs: {RUN_DIR}",
         f"Lock store: {store.url}",

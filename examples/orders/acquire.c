@@ -79,9 +79,9 @@ int acquire_while_connected(struct app *app, int socket, const char *name,
     return rc;
 }
 
-enum outcome acquire_failure(const struct app *app, int result, const char **ret_detail)
+enum outcome acquire_failure(const struct app *app, int result, int *ret_result)
 {
-    *ret_detail = pawl_strerror(result);
+    *ret_result = result;
     switch (result) {
     case PAWL_ECANCELED:
         return app->stopping ? SHUTTING_DOWN : CLIENT_GONE;

@@ -10,7 +10,7 @@
 int acquire_while_connected(struct app *app, int socket, const char *name,
                             const struct pawl_owner *owner, struct pawl_lock **ret_lock);
 
-/* Converts the result of a failed acquire. Sets *@ret_detail to a static explanation. */
-enum outcome acquire_failure(const struct app *app, int result, const char **ret_detail);
+/* Converts the result of a failed acquire. Stores it in *@ret_result for the reply. */
+enum outcome acquire_failure(const struct app *app, int result, int *ret_result);
 
 #endif

@@ -2,13 +2,14 @@
 sqlite_dep = dependency('sqlite3', version: '>= 3.34')
 
 orders_static = custom_target('orders_static',
-  input: ['static/index.html', 'static/demo.css', 'static/demo.js', 'static/openapi.json'],
+  input: ['static/index.html', 'static/demo.css', 'static/demo.js', 'static/result.js',
+          'static/run.js', 'static/text.js', 'static/timeline.js', 'static/openapi.json'],
   output: 'static_files.c',
   command: embed_files)
 
 pawl_orders = executable('pawl-orders',
-  'acquire.c', 'main.c', 'metrics.c', 'order.c', 'outcome.c', 'routes.c', 'settings.c', 'submit.c',
-  'db/orders.c', 'db/pool.c', 'db/sqlite.c', libpq_dep.found() ? 'db/postgres.c' : [],
+  'acquire.c', 'demo.c', 'main.c', 'metrics.c', 'order.c', 'outcome.c', 'routes.c', 'settings.c',
+  'submit.c', 'db/orders.c', 'db/pool.c', 'db/sqlite.c', libpq_dep.found() ? 'db/postgres.c' : [],
   orders_static,
   c_args: libpq_dep.found() ? '-DWITH_POSTGRES' : [],
   build_rpath: programs_rpath,

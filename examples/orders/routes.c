@@ -7,11 +7,15 @@
 #include <sys/random.h>
 
 #include "db/orders.h"
+#include "demo.h"
 #include "metrics.h"
 #include "submit.h"
 #include "support/log.h"
 
-#define DEMO_WORK_MAX_MS 50
+#define SUBMIT_WORK_MAX_MS 50
+#define SALE_WORK_MAX_MS 1000
+#define SALE_STOCK_MAX 1000000
+#define DEMO_PATH "/demo/"
 
 extern const struct http_file static_files[];
 
@@ -45,7 +49,24 @@ static bool is_json(const char *type)
            strncasecmp(type + len - 4, "json", 4) == 0;
 }
 
-static enum outcome read_submission(struct app *app, struct call *call, struct submission *s)
+static enum outcome reject_number(struct call *call, const char *name, int max)
+{
+    reply_set(call, "field", name);
+    json_object_set_new(call->reply, "detail",
+                        json_sprintf("%s must be an integer from 0 to %d", name, max));
+    return BAD_FIELD;
+}
+
+static unsigned long long random_id(void)
+{
+    unsigned long long id = 0;
+
+    (void)!getrandom(&id, sizeof id, 0);
+    return id;
+}
+
+static enum outcome read_submission(struct app *app, struct call *call, int work_max_ms,
+                                    struct submission *s)
 {
     struct http_request *request = call->request;
     const char *demo_work = http_query(request, "workMs");
@@ -56,11 +77,8 @@ static enum outcome read_submission(struct app *app, struct call *call, struct s
                               .received_us = unix_time_us() };
     if (!is_json(http_header(request, "Content-Type")))
         return UNSUPPORTED_MEDIA_TYPE;
-    if (demo_work != NULL && !parse_int(demo_work, 0, DEMO_WORK_MAX_MS, &demo_work_ms)) {
-        reply_set(call, "field", "workMs");
-        reply_set(call, "detail", "workMs must be an integer from 0 to 50");
-        return BAD_FIELD;
-    }
+    if (demo_work != NULL && !parse_int(demo_work, 0, work_max_ms, &demo_work_ms))
+        return reject_number(call, "workMs", work_max_ms);
     s->work_ms = app->settings.work_ms + demo_work_ms;
     enum outcome outcome = order_parse(request->body, request->body_len, &s->order, call->reply);
     (void)snprintf(s->order.instance, sizeof s->order.instance, "%s", app->settings.instance);
@@ -68,10 +86,34 @@ static enum outcome read_submission(struct app *app, struct call *call, struct s
     return outcome;
 }
 
+static enum outcome reply_submission(struct app *app, struct call *call, const struct submission *s,
+                                     enum outcome outcome)
+{
+    if (outcome == SUCCESS || outcome == DUPLICATE) {
+        reply_describe(app, call, outcome);
+        json_object_set_new(call->reply, "duplicate", json_boolean(outcome == DUPLICATE));
+    }
+    reply_set(call, "orderId", s->order.id);
+    if (s->lock_error != 0) {
+        enum pawl_class kind = pawl_result_class(s->lock_error);
+
+        reply_set(call, "detail", pawl_strerror(s->lock_error));
+        json_object_set_new(
+            call->reply, "storeUnreachable",
+            json_boolean(kind == PAWL_CLASS_UNAVAILABLE || kind == PAWL_CLASS_INDETERMINATE));
+    }
+    if (s->enter_us != 0)
+        json_object_set_new(call->reply, "section",
+                            json_pack("{sI sI sI sI}", "token", (json_int_t)s->token, "receivedUs",
+                                      (json_int_t)s->received_us, "enterUs",
+                                      (json_int_t)s->enter_us, "leaveUs", (json_int_t)s->leave_us));
+    return outcome;
+}
+
 static enum outcome post_submit(struct app *app, struct call *call)
 {
     struct submission s;
-    enum outcome outcome = read_submission(app, call, &s);
+    enum outcome outcome = read_submission(app, call, SUBMIT_WORK_MAX_MS, &s);
 
     if (outcome != SUCCESS)
         return outcome;
@@ -84,23 +126,14 @@ static enum outcome post_submit(struct app *app, struct call *call)
     if (outcome == ORDER_IN_PROGRESS || outcome == LOCK_UNAVAILABLE ||
         outcome == DATABASE_UNAVAILABLE) {
         enum outcome found = db_find_duplicate(app->db, &s.order);
-        if (found == DUPLICATE || found == ORDER_CONFLICT)
+        if (found == DUPLICATE || found == ORDER_CONFLICT) {
+            reply_set(call, "foundAfter", outcomes[outcome].code);
             outcome = found;
+        }
     }
-    if (outcome != SUCCESS && outcome != DUPLICATE) {
-        reply_set(call, "orderId", s.order.id);
-        reply_set(call, "detail", s.detail);
-        return outcome;
-    }
-    reply_describe(app, call, outcome);
-    json_object_set_new(call->reply, "duplicate", json_boolean(outcome == DUPLICATE));
-    json_object_update_new(call->reply, order_to_json(&s.order));
-    if (s.enter_us != 0)
-        json_object_set_new(call->reply, "section",
-                            json_pack("{sI sI sI sI}", "token", (json_int_t)s.token, "receivedUs",
-                                      (json_int_t)s.received_us, "enterUs", (json_int_t)s.enter_us,
-                                      "leaveUs", (json_int_t)s.leave_us));
-    return outcome;
+    if (outcome == SUCCESS || outcome == DUPLICATE)
+        json_object_update_new(call->reply, order_to_json(&s.order));
+    return reply_submission(app, call, &s, outcome);
 }
 
 static enum outcome get_order(struct app *app, struct call *call)
@@ -160,15 +193,78 @@ static enum outcome get_metrics(struct app *app, struct call *call)
     return SUCCESS;
 }
 
+static enum outcome get_mode(struct app *app, struct call *call)
+{
+    json_object_set_new(call->reply, "demo", json_boolean(app->settings.demo));
+    return SUCCESS;
+}
+
+static enum outcome get_sale(struct app *app, struct call *call)
+{
+    struct sale sale;
+    enum outcome outcome = db_sale_get(app->db, call->parameter, &sale);
+
+    if (outcome == SUCCESS)
+        json_object_update_new(call->reply,
+                               json_pack("{ss sI sI sI}", "sku", call->parameter, "stock",
+                                         (json_int_t)sale.stock, "sold", (json_int_t)sale.sold,
+                                         "left", (json_int_t)sale.left));
+    return outcome;
+}
+
+/* Each sale gets a new SKU, so that visitors do not disturb each other. */
+static enum outcome post_sale(struct app *app, struct call *call)
+{
+    if (!is_json(http_header(call->request, "Content-Type")))
+        return UNSUPPORTED_MEDIA_TYPE;
+    json_auto_t *body = json_loadb(call->request->body, call->request->body_len, 0, NULL);
+    if (!json_is_object(body))
+        return BAD_JSON;
+    const json_t *field = json_object_get(body, "stock");
+    json_int_t stock = json_is_integer(field) ? json_integer_value(field) : -1;
+    if (stock < 0 || stock > SALE_STOCK_MAX)
+        return reject_number(call, "stock", SALE_STOCK_MAX);
+
+    (void)snprintf(call->parameter, sizeof call->parameter, "%016llx", random_id());
+    enum outcome outcome = db_sale_create(app->db, call->parameter, stock);
+    return outcome == SUCCESS ? get_sale(app, call) : outcome;
+}
+
+static enum outcome post_buy(struct app *app, struct call *call)
+{
+    static const char *const names[N_DEMO_LOCKS] = {
+        [DEMO_LOCK_NONE] = "none", [DEMO_LOCK_ORDER] = "order", [DEMO_LOCK_STOCK] = "stock"
+    };
+    const char *name = http_query(call->request, "lock");
+    struct submission s;
+    enum outcome outcome = read_submission(app, call, SALE_WORK_MAX_MS, &s);
+
+    if (outcome != SUCCESS)
+        return outcome;
+    for (enum demo_lock kind = 0; name != NULL && kind < N_DEMO_LOCKS; kind++)
+        if (strcmp(name, names[kind]) == 0)
+            return reply_submission(app, call, &s, demo_buy(app, &s, kind));
+    reply_set(call, "field", "lock");
+    reply_set(call, "detail", "lock must be none, order or stock");
+    return BAD_FIELD;
+}
+
 static const struct route {
     const char *method;
     const char *path; /* if it ends with '/', a parameter follows */
     enum outcome (*handler)(struct app *app, struct call *call);
     bool limited; /* counts toward --max-requests */
 } routes[] = {
-    { "POST", "/api/order/submit", post_submit, true }, { "GET", "/api/order/", get_order, true },
-    { "GET", "/api/stock/", get_stock, true },          { "GET", "/healthz", get_health, false },
-    { "GET", "/readyz", get_readiness, false },         { "GET", "/metrics", get_metrics, false },
+    { "POST", "/api/order/submit", post_submit, true },
+    { "GET", "/api/order/", get_order, true },
+    { "GET", "/api/stock/", get_stock, true },
+    { "GET", "/healthz", get_health, false },
+    { "GET", "/readyz", get_readiness, false },
+    { "GET", "/metrics", get_metrics, false },
+    { "GET", "/mode", get_mode, false },
+    { "POST", DEMO_PATH "sale", post_sale, true },
+    { "GET", DEMO_PATH "sale/", get_sale, true },
+    { "POST", DEMO_PATH "buy", post_buy, true },
 };
 
 /* Like ASP.NET Core, ignores letter case and a trailing slash. */
@@ -191,6 +287,8 @@ static enum outcome run_route(struct app *app, struct call *call, const struct r
 {
     enum outcome outcome = OVERLOADED;
 
+    if (!app->settings.demo && strncmp(route->path, DEMO_PATH, strlen(DEMO_PATH)) == 0)
+        return DEMO_DISABLED;
     if (strcmp(call->request->method, route->method) != 0)
         return METHOD_NOT_ALLOWED;
     if (!route->limited)
@@ -208,14 +306,12 @@ static void choose_request_id(struct call *call)
 {
     const char *trace = http_header(call->request, "traceparent");
     const char *given = http_header(call->request, "X-Request-Id");
-    unsigned long long random_id = 0;
 
     if (trace != NULL && sscanf(trace, "%*2[0-9a-f]-%32[0-9a-f]", call->request_id) == 1)
         return;
     if (given != NULL && sscanf(given, "%64[" NAME_CHARACTERS "]", call->request_id) == 1)
         return;
-    (void)!getrandom(&random_id, sizeof random_id, 0);
-    (void)snprintf(call->request_id, sizeof call->request_id, "%016llx", random_id);
+    (void)snprintf(call->request_id, sizeof call->request_id, "%016llx", random_id());
 }
 
 void handle_request(void *arg, struct http_request *request)
@@ -243,7 +339,8 @@ void handle_request(void *arg, struct http_request *request)
     http_reply_header(request, "X-Request-Id", call.request_id);
     if (outcome == METHOD_NOT_ALLOWED)
         http_reply_header(request, "Allow", route->method);
-    if (info->status == 503 || outcome == ORDER_IN_PROGRESS || outcome == TOO_MANY_WAITING)
+    if (info->status == 503 || outcome == ORDER_IN_PROGRESS || outcome == SALE_BUSY ||
+        outcome == TOO_MANY_WAITING)
         http_reply_header(request, "Retry-After", "1");
     /* The instances share one port, and a connection stays with the instance that accepted it.
      * Close the connection, so that a retry after an overload can reach another instance, and so

@@ -48,6 +48,7 @@ static struct setting {
     { "max-connections", "10000", "connections per port", NUMBER(max_connections, 1, 100000) },
     { "idle-ms", "75000", "idle connection timeout", NUMBER(idle_ms, 1000, 3600000) },
     { "log-level", "info", "error, warn, info or debug", TEXT(log_level) },
+    { "demo", "0", "demo: serve /demo/, where the lock is optional", FLAG(demo) },
     { "no-lock", "0", "benchmark: rely on the database alone", FLAG(no_lock) },
     { "unsafe", "0", "demo: no lock and no database guards", FLAG(unsafe) },
     { "ignore-loss", "0", "demo: keep working after losing the lock", FLAG(ignore_loss) },

@@ -11,7 +11,7 @@ struct settings {
     char *config, *bind, *url, *password_file, *db, *db_sync, *instance, *log_level;
     int port, own_port, max_requests, max_connections, idle_ms, db_pool, db_busy_ms;
     int work_ms, lease_ms, wait_ms, max_hold_ms, grace_ms, expected_hold_ms;
-    int no_lock, unsafe, ignore_loss;
+    int demo, no_lock, unsafe, ignore_loss;
     struct stock_setting {
         char sku[ID_SIZE];
         int quantity;

@@ -10,17 +10,8 @@
 #include "db/orders.h"
 #include "support/log.h"
 
-static struct pawl_owner *new_owner(const struct submission *s);
 static enum outcome place_order(struct app *app, struct submission *s,
                                 const struct pawl_owner *owner);
-static enum outcome do_work(const struct submission *s, struct pawl_lock *lock);
-static void log_enter(struct submission *s, const char *owner, uint64_t token);
-static void log_leave(struct submission *s, const char *owner, enum outcome outcome);
-
-static void free_owner(struct pawl_owner **owner)
-{
-    pawl_owner_free(*owner);
-}
 
 /* POST /api/order/submit. The returned outcome becomes the reply. */
 enum outcome submit_order(struct app *app, struct submission *s)
@@ -37,7 +28,7 @@ enum outcome submit_order(struct app *app, struct submission *s)
     if (rc == PAWL_EBUSY)
         return ORDER_IN_PROGRESS; /* 409 */
     if (rc != PAWL_OK)
-        return acquire_failure(app, rc, &s->detail); /* 503: never continue without the lock */
+        return acquire_failure(app, rc, &s->lock_error); /* 503: never continue without the lock */
 
     /* 3. The critical section: one request per order at a time, across all instances. */
     log_enter(s, pawl_owner_text(owner), pawl_lock_token(lock));
@@ -56,7 +47,7 @@ static enum outcome place_order(struct app *app, struct submission *s,
     PAWL_SCOPED struct pawl_lock *lock = NULL;
     int rc = pawl_lock_acquire(app->pawl, s->lock_name, &options, &lock);
     if (rc != PAWL_OK)
-        return rc == PAWL_EBUSY ? LOCK_LOST : acquire_failure(app, rc, &s->detail);
+        return rc == PAWL_EBUSY ? LOCK_LOST : acquire_failure(app, rc, &s->lock_error);
 
     enum outcome outcome = do_work(s, app->settings.ignore_loss ? NULL : lock);
     if (outcome != SUCCESS)
@@ -67,8 +58,7 @@ static enum outcome place_order(struct app *app, struct submission *s,
     return db_create_order(app->db, &s->order, lock);
 }
 
-/* Stands in for slow work such as a payment. Stops as soon as @lock (optional) is lost. */
-static enum outcome do_work(const struct submission *s, struct pawl_lock *lock)
+enum outcome do_work(const struct submission *s, struct pawl_lock *lock)
 {
     if (s->work_ms > 0) {
         struct pollfd lost = { lock == NULL ? -1 : pawl_lock_fd(lock), POLLIN, 0 };
@@ -87,7 +77,7 @@ static enum outcome do_work(const struct submission *s, struct pawl_lock *lock)
 }
 
 /* An owner is random. Its label only tells operators who holds the lock. */
-static struct pawl_owner *new_owner(const struct submission *s)
+struct pawl_owner *new_owner(const struct submission *s)
 {
     struct pawl_owner *owner = NULL;
     char label[2 * ID_SIZE];
@@ -98,8 +88,13 @@ static struct pawl_owner *new_owner(const struct submission *s)
     return owner;
 }
 
+void free_owner(struct pawl_owner **owner)
+{
+    pawl_owner_free(*owner);
+}
+
 /* verify.sh draws its timeline from these two log lines. */
-static void log_enter(struct submission *s, const char *owner, uint64_t token)
+void log_enter(struct submission *s, const char *owner, uint64_t token)
 {
     s->token = token;
     s->enter_us = s->order.created_us = unix_time_us();
@@ -109,7 +104,7 @@ static void log_enter(struct submission *s, const char *owner, uint64_t token)
              (double)(s->enter_us - s->received_us) / 1000);
 }
 
-static void log_leave(struct submission *s, const char *owner, enum outcome outcome)
+void log_leave(struct submission *s, const char *owner, enum outcome outcome)
 {
     s->leave_us = unix_time_us();
     log_line(LOG_INFO, "leave order=%s user=%s owner=%s token=%" PRIu64 " held_ms=%.3f outcome=%s",

@@ -205,6 +205,63 @@ enum outcome db_unsafe_write(struct db_pool *db, const struct order *order, int6
     return SUCCESS;
 }
 
+/* ---- The sales of --demo ---- */
+
+enum outcome db_sale_create(struct db_pool *db, const char *sku, int64_t stock)
+{
+    DB_SCOPED struct db_conn *conn = db_borrow(db);
+    int rows = db_run(conn, "INSERT INTO demo_sales VALUES ($1, $2, $2)",
+                      PARAMS(sku, INTEGER(stock)), NULL);
+
+    return expect_row(rows, DATABASE_UNAVAILABLE);
+}
+
+enum outcome db_sale_get(struct db_pool *db, const char *sku, struct sale *ret_sale)
+{
+    DB_SCOPED struct db_conn *conn = db_borrow(db);
+    struct db_row row;
+    int rows = db_run(conn,
+                      "SELECT stock, (SELECT COALESCE(SUM(quantity), 0) FROM demo_orders "
+                      "WHERE sku = $1), qty FROM demo_sales WHERE sku = $1",
+                      PARAMS(sku), &row);
+
+    if (rows > 0)
+        *ret_sale = (struct sale){ .stock = strtoll(row.column[0], NULL, 10),
+                                   .sold = strtoll(row.column[1], NULL, 10),
+                                   .left = strtoll(row.column[2], NULL, 10) };
+    return expect_row(rows, SKU_NOT_FOUND);
+}
+
+enum outcome db_sale_check(struct db_pool *db, const struct order *order, int64_t *ret_left)
+{
+    DB_SCOPED struct db_conn *conn = db_borrow(db);
+    struct db_row row;
+    int rows = db_run(conn,
+                      "SELECT qty, (SELECT COUNT(*) FROM demo_orders "
+                      "WHERE sku = $1 AND order_id = $2) FROM demo_sales WHERE sku = $1",
+                      PARAMS(order->sku, order->id), &row);
+
+    if (rows <= 0)
+        return expect_row(rows, SKU_UNKNOWN);
+    if (strtoll(row.column[1], NULL, 10) > 0)
+        return DUPLICATE;
+    *ret_left = strtoll(row.column[0], NULL, 10);
+    return *ret_left < order->quantity ? OUT_OF_STOCK : SUCCESS;
+}
+
+enum outcome db_sale_write(struct db_pool *db, const struct order *order, int64_t left)
+{
+    DB_SCOPED struct db_conn *conn = db_borrow(db);
+
+    if (conn == NULL || db_run(conn, conn->driver->begin, NULL, NULL) < 0 ||
+        db_run(conn, "UPDATE demo_sales SET qty = $1 WHERE sku = $2",
+               PARAMS(INTEGER(left), order->sku), NULL) < 0 ||
+        db_run(conn, "INSERT INTO demo_orders VALUES ($1, $2, $3)",
+               PARAMS(order->sku, order->id, INTEGER(order->quantity)), NULL) < 0)
+        return DATABASE_UNAVAILABLE;
+    return db_run(conn, "COMMIT", NULL, NULL) < 0 ? OUTCOME_UNKNOWN : SUCCESS;
+}
+
 /* ---- Schema ---- */
 
 static bool execute(struct db_conn *conn, const char *sql)
@@ -220,6 +277,16 @@ static bool create_table(struct db_conn *conn, const char *definition)
     return execute(conn, sql);
 }
 
+static bool create_sale_tables(struct db_conn *conn)
+{
+    return create_table(conn,
+                        "CREATE TABLE IF NOT EXISTS demo_sales "
+                        "(sku TEXT PRIMARY KEY, stock BIGINT NOT NULL, qty BIGINT NOT NULL)") &&
+           execute(conn, "CREATE TABLE IF NOT EXISTS demo_orders "
+                         "(sku TEXT NOT NULL, order_id TEXT NOT NULL, quantity BIGINT NOT NULL)") &&
+           execute(conn, "CREATE INDEX IF NOT EXISTS demo_orders_sku ON demo_orders (sku)");
+}
+
 static bool create_schema(struct db_conn *conn, const struct settings *settings)
 {
     bool ok =
@@ -233,6 +300,7 @@ static bool create_schema(struct db_conn *conn, const struct settings *settings)
                            "(sku TEXT PRIMARY KEY, qty BIGINT NOT NULL CHECK (qty >= 0))") &&
         create_table(conn, "CREATE TABLE IF NOT EXISTS probes (id INT PRIMARY KEY, n BIGINT)") &&
         execute(conn, "CREATE TABLE IF NOT EXISTS unsafe_orders (order_id TEXT)") &&
+        (!settings->demo || create_sale_tables(conn)) &&
         execute(conn, "INSERT INTO stock VALUES ('default', 100) ON CONFLICT DO NOTHING");
 
     for (size_t i = 0; ok && i < settings->n_stock; i++)

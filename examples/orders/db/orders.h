@@ -27,4 +27,20 @@ enum outcome db_probe(struct db_pool *db);
 enum outcome db_unsafe_check(struct db_pool *db, const struct order *order, int64_t *ret_stock);
 enum outcome db_unsafe_write(struct db_pool *db, const struct order *order, int64_t new_stock);
 
+/* A sale of the demonstration mode. Sales have their own tables, without guards, and never touch
+ * real orders or stock. */
+struct sale {
+    int64_t stock; /* at the start */
+    int64_t sold;  /* the sum of its orders */
+    int64_t left;  /* as the last buyer wrote it */
+};
+
+enum outcome db_sale_create(struct db_pool *db, const char *sku, int64_t stock);
+/* Returns SUCCESS or SKU_NOT_FOUND. */
+enum outcome db_sale_get(struct db_pool *db, const char *sku, struct sale *ret_sale);
+/* Returns SUCCESS, DUPLICATE, OUT_OF_STOCK or SKU_UNKNOWN. */
+enum outcome db_sale_check(struct db_pool *db, const struct order *order, int64_t *ret_left);
+/* Stores the order and overwrites the stock. Returns SUCCESS or OUTCOME_UNKNOWN. */
+enum outcome db_sale_write(struct db_pool *db, const struct order *order, int64_t left);
+
 #endif

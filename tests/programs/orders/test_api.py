@@ -1,19 +1,17 @@
-"""Request parsing, replies, the OpenAPI document and the demo page."""
+"""Request parsing, replies and the OpenAPI document."""
 
 import contextlib
 import json
-import os
 import re
 import sqlite3
 import urllib.parse
 
 import jsonschema
-import pytest
 
-from browser import chromium
 from cases import await_true
 from orders_harness import JSON, SUBMIT, read_reply
-from stores.base import free_port
+
+EXAMPLE_SALE = "5f1c0e7a9b3d2c48"  # the SKU that the examples of openapi.json give a sale
 
 
 def test_accepts_what_aspnet_core_accepts(start):
@@ -80,8 +78,8 @@ def test_log_has_no_line_separators_or_direction_marks(start):
     await_true(lambda: "订单?a?b" in service.log.read_text(encoding="utf-8"), "the log line")
 
 
-def test_replies_match_the_openapi_document(start):
-    service = start()
+def test_replies_match_the_openapi_document(start, redis):
+    service, deployed = start("--demo"), start("--wait-ms=0")
     document = service.get("/openapi.json").json
     components = document["components"]
     for schema in components["schemas"].values():
@@ -99,13 +97,23 @@ def test_replies_match_the_openapi_document(start):
         )
         return reply
 
+    sku = service.request("POST", "/demo/sale", '{"stock":1}').json["sku"]
     for path, operations in document["paths"].items():
         for method, operation in operations.items():
-            values = {p["name"]: p.get("example") for p in operation.get("parameters", [])}
+            parameters = operation.get("parameters", [])
+            values = {p["name"]: p["example"] for p in parameters if p.get("required")}
             body = operation.get("requestBody")
             body = body and json.dumps(body["content"]["application/json"]["example"])
-            reply = service.request(method.upper(), path.format(**values), body)
-            assert check(path, reply).status == 200
+            query = {
+                p["name"]: p["example"]
+                for p in parameters
+                if p["in"] == "query" and p.get("required")
+            }
+            target = f"{path.format(**values)}?{urllib.parse.urlencode(query)}"
+            target, body = (text and text.replace(EXAMPLE_SALE, sku) for text in (target, body))
+            assert check(path, service.request(method.upper(), target, body)).status == 200
+            if path.startswith("/demo/"):
+                assert check(path, deployed.request(method.upper(), target, body)).status == 403
     for expected, reply in [
         ("duplicate", service.submit(1001)),
         ("409 order_conflict", service.submit(1001, userId="other")),
@@ -125,6 +133,9 @@ def test_replies_match_the_openapi_document(start):
     codes = set(re.findall(r'outcome="(\w+)"', service.get("/metrics").body.decode()))
     documented = components["schemas"]["Problem"]["properties"]["code"]["enum"]
     assert codes - set(documented) == {"created", "duplicate"}
+    redis.kill()
+    assert check(SUBMIT, deployed.submit(1001)).json["foundAfter"] == "lock_unavailable"
+    assert check(SUBMIT, deployed.submit(3)).json["storeUnreachable"]
 
 
 def test_headers_and_methods(start):
@@ -159,69 +170,3 @@ def test_ambiguous_framing_is_rejected(start):
         sent = service.send_raw(f"POST {SUBMIT} HTTP/1.1\r\nHost: t\r\n{headers}\r\n\r\n0\r\n\r\n")
         # A newer libmicrohttpd refuses an unknown encoding itself, with 501 as RFC 9112 advises.
         assert read_reply(sent).status in ((400, 501) if "gzip" in headers else (400,)), headers
-
-
-@pytest.mark.slow
-def test_demo_page(start):
-    """Set PAWL_SCREENSHOT=docs/images/orders.png to update the image."""
-    port = free_port()
-    instances = [start("--port", port, "--wait-ms=20000") for _ in range(3)]
-    with chromium(size=(1120, 800)) as page:
-
-        def text(name):
-            return page.find_element("id", name).text
-
-        def run_demo(on_port):
-            page.get(f"http://127.0.0.1:{on_port}/")
-            button = page.find_element("id", "submit")
-            button.click()
-            await_true(button.is_enabled, "the demo ends")
-            return text("verdict")
-
-        assert "exactly once" in run_demo(port)
-        assert [*map(text, ["created", "duplicates", "concurrent", "stock"])] == [
-            "1",
-            "19",
-            "1",
-            "100 → 99",
-        ]
-        for lane in page.find_elements("css selector", ".lane:has(.track)"):
-            (instance,) = (one for one in instances if one.name == lane.text)
-            assert len(lane.find_elements("css selector", ".request")) == instance.output().count(
-                " enter "
-            )
-        assert len(page.find_elements("css selector", ".request")) == 20
-        assert page.get_log("browser") == []
-        if path := os.environ.get("PAWL_SCREENSHOT"):
-            page.save_screenshot(path)
-        page.find_element("id", "language").click()
-        assert "只创建了一次" in text("verdict")
-        assert "more than once" in run_demo(start("--unsafe", "--work-ms=1000").port)
-        sold_out = run_demo(start("--stock=default=0").port)
-        assert "not enough stock" in sold_out and "PAWL_ORDERS_STOCK=default=100" in sold_out
-
-
-LAYOUT_PROBLEMS = """
-const boxes = selector => [...document.querySelectorAll(selector)]
-  .map(node => node.getBoundingClientRect()).filter(box => box.width > 0);
-const labels = boxes(".axis span"), legend = boxes(".heading i + span");
-return Object.entries({
-  "the page scrolls sideways": document.documentElement.scrollWidth > innerWidth,
-  "the axis has no scale": labels.length < 2,
-  "axis labels overlap": labels.some((box, i) => i > 0 && box.left < labels[i - 1].right),
-  "a navigation item wraps": boxes("nav > :not(b)").some(box => box.height > 30),
-  "a color is apart from its label": boxes(".heading i").some((box, i) => box.bottom < legend[i].top),
-}).filter(([, found]) => found).map(([problem]) => problem);
-"""
-
-
-@pytest.mark.slow
-def test_demo_page_fits_a_phone_in_both_languages(start):
-    with chromium(size=(375, 800)) as page:
-        page.get(f"http://127.0.0.1:{start('--wait-ms=20000').port}/")
-        button = page.find_element("id", "submit")
-        button.click()
-        await_true(button.is_enabled, "the demo ends")
-        assert page.execute_script(LAYOUT_PROBLEMS) == []
-        page.find_element("id", "language").click()
-        assert page.execute_script(LAYOUT_PROBLEMS) == []

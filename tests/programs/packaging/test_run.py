@@ -61,6 +61,12 @@ def test_run_folder_may_have_any_name(name, tmp_path):
         submit(port, "1001")
 
 
+def test_every_instance_is_in_demonstration_mode(tmp_path):
+    with running(tmp_path) as port:
+        for number in (1, 2, 3):
+            assert fetch(port + number, "/demo/sale", {"stock": 1})[0] == 200
+
+
 def test_dashboard_finds_the_default_store_safe(tmp_path):
     with running(tmp_path) as port:
         await_true(lambda: fetch(port + 4, "/api/doctor")[0] == 200, "the diagnosis")

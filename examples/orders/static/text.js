@@ -1,0 +1,153 @@
+// All text of the page, as [English, Chinese]. {0}, {1}... stand for the arguments of translate().
+const TEXT = {
+  title: ["pawl order service", "pawl 订单服务"],
+  service: ["order service", "订单服务"],
+  metrics: ["Metrics", "监控指标"],
+  otherLanguage: ["中文", "English"],
+  deployed: [
+    "This service is not in demonstration mode, so the page has no lock switch and no flash " +
+      "sale: visitors must not turn the lock off or set the stock. For both, start the service " +
+      "with ./dev run. The button below places a real order.",
+    "本服务未开启演示模式，因此页面上没有锁开关，也没有秒杀：访客不应能关闭锁或设置库存。" +
+      "如需这两项，请用 ./dev run 启动服务。下面的按钮会创建真实订单。",
+  ],
+  noMode: [
+    "The order service did not reply. Check that it is running, and reload the page.",
+    "订单服务没有响应。请确认服务正在运行，然后刷新页面。",
+  ],
+  note: [
+    "The instances measure all times. The page sends six requests at a time, which is a " +
+      "browser's limit. A delay stands in for the payment.",
+    "所有时间均由各实例实测。受浏览器限制，页面最多同时发送 6 个请求。支付过程用一段延时模拟。",
+  ],
+
+  saleTitle: ["Flash sale", "秒杀"],
+  saleIntro: [
+    "Each buyer reads the stock, pays, and writes the new stock to the database. " +
+      "Both sides run the same code. Only the lock differs.",
+    "每个买家先读取库存，再支付，最后把新库存写回数据库。两侧运行同一段代码，唯一的区别是有没有锁。",
+  ],
+  duplicateTitle: ["Duplicate submission", "重复提交"],
+  duplicateIntro: [
+    "One order is submitted 20 times at once, as after double clicks and retries. " +
+      "It must be created only once.",
+    "同一个订单被并发提交 20 次，就像连续点击和重试那样。订单只应创建一次。",
+  ],
+  stock: ["Stock", "库存"],
+  buyers: ["Buyers", "买家数"],
+  useLock: ["Use the lock", "使用锁"],
+  runBoth: ["Run both", "对比运行"],
+  runOne: ["Run one side", "只运行一侧"],
+  submit: ["Submit 20 times", "提交 20 次"],
+  stop: ["Stop", "停止"],
+  badNumber: [
+    "{0}: enter a whole number from {1} to {2}.",
+    "{0}：请输入 {1} 到 {2} 之间的整数。",
+  ],
+
+  unlocked: ["Without the lock", "不加锁"],
+  locked: ["With the lock", "加锁"],
+  saleCaption: ["Stock {0} · Buyers {1} · {2}", "库存 {0} · 买家 {1} · {2}"],
+  duplicateCaption: ["Order {0} · {1}", "订单 {0} · {1}"],
+  sold: ["Sold", "售出"],
+  left: ["Left", "剩余"],
+  oversold: ["Oversold", "超卖"],
+  orders: ["Orders", "订单数"],
+  duplicates: ["Duplicates", "识别重复"],
+  stockChange: ["Stock", "库存变化"],
+  concurrent: ["Most at once", "最大并发"],
+
+  idle: ["No result yet.", "尚无结果。"],
+  queued: ["Waiting for the other side to finish.", "等待另一侧运行结束。"],
+  running: ["Running: {0} of {1} requests finished.", "运行中：已完成 {0} / {1} 个请求。"],
+  notStarted: ["The run could not start: {0}.", "无法开始运行：{0}。"],
+  stopped: ["You stopped the run.", "运行已被手动停止。"],
+  incomplete: ["{0} of {1} requests failed: {2}.", "{1} 个请求中有 {0} 个失败：{2}。"],
+  comma: [", ", "、"],
+  noTotals: ["The totals could not be read: {0}.", "无法读取统计结果：{0}。"],
+  saleOversold: [
+    "Oversold by {0}: several buyers read the same stock, and overwrote each other's updates.",
+    "超卖 {0} 件：多个买家读到了相同的库存，又互相覆盖了扣减结果。",
+  ],
+  saleMiscounted: [
+    "The stock is wrong: it should be {0}. Buyers overwrote each other's updates.",
+    "库存不正确：应剩余 {0} 件。买家互相覆盖了扣减结果。",
+  ],
+  saleGood: [
+    "Nothing was oversold. The lock let one buyer in at a time, across all instances.",
+    "没有超卖。在所有实例之间，锁每次只放行一个买家。",
+  ],
+  duplicateRepeated: [
+    "The order was created {0} times: each of those requests checked before another had written.",
+    "订单被创建了 {0} 次：这些请求都在其他请求写入之前完成了检查。",
+  ],
+  duplicateGood: [
+    "The order was created exactly once. The lock let one request in at a time.",
+    "订单只创建了一次。锁每次只放行一个请求。",
+  ],
+  duplicateSoldOut: [
+    "No order was created, because the stock is sold out. The service's operator can restock " +
+      "it with PAWL_ORDERS_STOCK=default=100.",
+    "库存已售完，未创建订单。服务的运维人员可以用 PAWL_ORDERS_STOCK=default=100 补货。",
+  ],
+  overlap: [
+    "Critical sections overlapped: the service runs without its lock, or the hosts' clocks differ.",
+    "临界区发生重叠：服务未启用锁，或各主机时钟不一致。",
+  ],
+  lucky: [
+    "Nothing went wrong this time, but nothing prevented it.",
+    "这一次没有出错，但也没有任何保护。",
+  ],
+
+  timeline: [
+    "Timeline of the critical sections on each instance. The table below has the same data.",
+    "各实例的临界区时间线。下方表格包含相同的数据。",
+  ],
+  barNote: [
+    "A bar is one request's critical section. A line is its wait for the lock.",
+    "色块表示一个请求的临界区，细线表示等待锁的时间。",
+  ],
+  everyReply: ["Every reply", "全部响应"],
+  number: ["Request", "请求"],
+  reply: ["Reply", "响应"],
+  instance: ["Instance", "实例"],
+  waitedMs: ["Waited, ms", "等待（毫秒）"],
+  insideMs: ["Inside, ms", "临界区（毫秒）"],
+
+  // The kinds of reply. See kindOf() in run.js.
+  created: ["Created", "已创建"],
+  excess: ["Created in excess", "多创建"],
+  duplicate: ["Duplicate", "重复提交"],
+  soldOut: ["Sold out", "已售完"],
+  busy: ["Busy", "锁被占用"],
+  unreachable: ["Store unreachable", "锁服务无法连接"],
+  refused: ["Store refused the lock", "锁服务拒绝加锁"],
+  lost: ["Lock lost", "锁已失效"],
+  database: ["Database unavailable", "数据库不可用"],
+  unknown: ["Commit not confirmed", "提交结果未确认"],
+  overloaded: ["Service overloaded", "服务过载"],
+  stopping: ["Service stopping", "服务正在停止"],
+  disabled: ["Demonstration mode is off", "演示模式未开启"],
+  other: ["Other error", "其他错误"],
+  noReply: ["No reply", "无响应"],
+  notSent: ["Not sent", "未发送"],
+};
+
+let chinese = navigator.language.startsWith("zh");
+
+export function switchLanguage() {
+  chinese = !chinese;
+}
+
+export function language() {
+  return chinese ? "zh-CN" : "en";
+}
+
+export function translate(key, ...values) {
+  return TEXT[key][Number(chinese)].replace(/\{(\d)\}/g, (_, index) => values[index]);
+}
+
+// Appends an element. Its content is always text, never markup.
+export function add(parent, tag, className, textContent = "") {
+  return parent.appendChild(Object.assign(document.createElement(tag), {className, textContent}));
+}
