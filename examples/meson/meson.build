@@ -1,6 +1,6 @@
 project('pawl_sample', 'c')
 
-# Finds an installed pawl. If there is none, builds the library from a clone in subprojects/pawl.
+# Finds an installed pawl. If there is none, builds the one that subprojects/pawl.wrap names.
 pawl_dep = dependency('pawl', version: '>= 0.1')
 
 executable('sample', 'main.c', dependencies: pawl_dep)
