@@ -22,7 +22,6 @@ nav:
       - docs/bindings/python.md
       - C | C 语言: docs/guide.md
       - docs/containers.md
-      - All pages | 文档目录: docs/README.md
   - Tasks | 场景:
       - docs/jobs/duplicate-submission.md
       - docs/jobs/stock.md
@@ -43,7 +42,6 @@ nav:
       - docs/bindings/dotnet-endpoints.md
       - docs/bindings/dotnet-names.md
       - docs/bindings/dotnet-transactions.md
-      - docs/bindings/dotnet-services.md
       - docs/bindings/dotnet-provider.md
       - docs/bindings/dotnet-reentrancy.md
       - docs/bindings/dotnet-configuration.md
@@ -51,7 +49,6 @@ nav:
       - docs/bindings/dotnet-monitoring.md
       - docs/bindings/dotnet-packages.md
       - docs/bindings/dotnet-abp.md
-      - docs/bindings/dotnet-example.md
   - Stores | 存储:
       - docs/backends/README.md
       - docs/backends/redis.md
@@ -98,7 +95,6 @@ nav:
 not_in_nav: |
   /bench/
   /bindings/
-  release-checks-*.md
   /examples/
 
 theme:

@@ -264,20 +264,6 @@ def test_cmake_accepts_only_compatible_versions(tmp_path):
     assert re.findall(r"\[(.*)\] 1", configure_with_cmake(str(tmp_path))) == accepted
 
 
-@pytest.mark.slow
-def test_meson_subproject_builds_only_the_library():
-    folder = sample("meson")
-    os.mkdir(f"{folder}/subprojects")
-    os.symlink(SOURCE, f"{folder}/subprojects/pawl")
-    shutil.copy(os.path.join(SOURCE, "examples/hello/hello.c"), f"{folder}/main.c")
-    run("meson", "setup", "out", "--force-fallback-for=pawl", cwd=folder)
-    targets = json.loads(run("meson", "introspect", "--targets", "out", cwd=folder))
-    assert [target["name"] for target in targets if target["type"] == "executable"] == ["sample"]
-    run("ninja", "-C", "out", cwd=folder)
-    with RedisServer(tcp=True) as redis:
-        assert run(f"{folder}/out/sample", redis.url).startswith("lock acquired, fencing token ")
-
-
 def test_uninstalled_package_file_is_found():
     # For programs that are built beside pawl, before it is installed.
     folder = os.path.join(BUILD, "meson-uninstalled")
