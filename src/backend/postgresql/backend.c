@@ -29,6 +29,7 @@
 #include "core/result.h"
 #include "net/loop.h"
 #include "platform/libc.h"
+#include "platform/libpq.h"
 #include "platform/platform.h"
 #include "util/buf.h"
 #include "util/list.h"
@@ -759,9 +760,14 @@ static int postgresql_open(struct pawli_url *url, const struct pawli_store_env *
                            struct pawli_store **ret_store)
 {
     int64_t period_ms = DEFAULT_RECOVERY_PERIOD_MS;
+    const char *load_error = pawli_libpq_load().error;
     struct pawli_pg_store *store;
     int rc;
 
+    if (load_error != NULL)
+        return pawli_fail(PAWL_ENOTSUP,
+                          "to use PostgreSQL, install libpq 13 or later (on Debian, libpq5): %s",
+                          load_error);
     if (pawli_url_take_duration(url, "recovery_period", &period_ms) < 0 ||
         (period_ms != 0 && (period_ms < PAWL_LEASE_MIN_MS || period_ms > PAWL_LEASE_MAX_MS)))
         return pawli_fail(PAWL_EURL, "recovery_period: must be 0, or from 100ms to 1h");

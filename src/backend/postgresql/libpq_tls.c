@@ -7,11 +7,12 @@
 #include <libpq-fe.h>
 #include <openssl/ssl.h>
 
+#include "platform/libpq.h"
 #include "platform/platform.h"
 #include "platform/trust_store.h"
 
 #define LIBPQ_VERSION_OF(function)                                                                 \
-    pawli_openssl_function((pawli_function)PQsslStruct, #function, (pawli_function)(function))
+    pawli_openssl_function(pawli_libpq_load().inside, #function, (pawli_function)(function))
 
 static int (*count_pending)(const SSL *ssl);
 static X509 *(*get_certificate)(const SSL *ssl);
