@@ -9,7 +9,7 @@ import ctypes
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from ctypes import byref, c_size_t
 from typing import NamedTuple, TypeVar
 
@@ -65,7 +65,11 @@ class Hold:
     members that other modules of this package use also start with an underscore.
     """
 
-    _reentered: Sequence[Hold] = ()  # the enclosing holds that this one re-enters
+    _owner: Owner | None = None
+    _grant_id: Hashable = None
+    # The enclosing holds that this one re-enters. Of several equal ones, some may be listed only in
+    # the _reentered of the others.
+    _reentered: Sequence[Hold] = ()
     _transactions: Sequence[Transaction] = ()  # those that were open at the acquire
     _keepers: set[Transaction]  # those for whose end the release is waiting
     _is_kept = False  # the caller has released the hold, but a transaction still needs it
@@ -109,7 +113,8 @@ class Hold:
 
         Pass it to Client.lock() to re-enter the lock from another task, thread or process.
         """
-        return Owner.parse(native.lock_owner(self._pointer).decode())
+        self._owner = self._owner or Owner.parse(native.lock_owner(self._pointer).decode())
+        return self._owner
 
     def release(self) -> None:
         """Release this hold. Repeating the call does nothing.
@@ -166,6 +171,12 @@ class Hold:
             and self._connection is other._connection
             and not set(self.names).isdisjoint(other.names)
         )
+
+    def _identify_grant(self) -> Hashable:
+        """Return a value that is equal for holds with the same names, owner and fencing tokens."""
+        if not self._grant_id:
+            self._grant_id = self.names, str(self.owner), *map(self.token_for, self.names)
+        return self._grant_id
 
     def _is_first(self, action: str) -> bool:
         """Return True only for the first call with this `action`, even if threads call at once."""
@@ -413,10 +424,17 @@ class Hold:
                 transaction.loss_checks.append(self._find_loss_at_commit)
                 transaction.kept.update(dict.fromkeys(keys, self))
                 # These may have been acquired before the transaction began.
-                for user in (self, *self._reentered):
+                for user in self._with_all_reentered():
                     user._join([transaction])
         self._is_kept = bool(self._keepers)
         return self._is_kept
+
+    def _with_all_reentered(self) -> set[Hold]:
+        found, newest = set(), {self}
+        while newest:
+            found |= newest
+            newest = {outer for hold in newest for outer in hold._reentered} - found
+        return found
 
     def _leave(self, transaction: Transaction) -> None:
         self._keepers.discard(transaction)

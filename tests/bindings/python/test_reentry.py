@@ -9,6 +9,7 @@ import gc
 import multiprocessing
 import pickle
 import queue
+import sys
 import threading
 import weakref
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
@@ -157,6 +158,68 @@ def test_collected_generator_holds_its_lock_until_its_block_ends(client):
     gc.collect()
     assert held_in_cleanup == [True]
     await_true(lambda: is_free(client, "k"), "the release")
+
+
+# ---- Deep re-entry ----
+
+
+def count_python_calls(function):
+    calls = []
+    sys.setprofile(lambda *_: calls.append(None))
+    try:
+        function()
+    finally:
+        sys.setprofile(None)
+    return len(calls)
+
+
+NESTINGS = {
+    "one name": lambda client, level: client.lock("k"),
+    "two names in turn": lambda client, level: client.lock("ab"[level % 2]),
+    "multi-key": lambda client, level: client.lock(*"ab"[: 2 - level % 2]),
+    "readers under a writer": lambda client, level: client.lock("k", shared=level > 0),
+    "handles": lambda client, level: client.lock("k").acquire(),
+}
+
+
+@pytest.mark.parametrize("nesting", NESTINGS)
+def test_work_of_a_reentry_does_not_grow_with_its_depth(client, nesting):
+    with contextlib.ExitStack() as stack:
+
+        def enter(level):
+            stack.enter_context(NESTINGS[nesting](client, level))
+
+        calls = [count_python_calls(lambda: enter(level)) for level in range(100)]
+    assert calls[-1] < 2 * calls[9]
+
+
+def test_deep_reentry_notices_that_an_outer_block_has_lost_another_name(client):
+    with pytest.raises(pawl.LockLost), client.lock("a"), client.lock("a", "b"):
+        with client.lock("a"), client.lock("a"), client.lock("a") as innermost:
+            client.force_release("b")
+            assert innermost.held
+            with pytest.raises(pawl.LockLost) as lost:
+                client.lock("a").acquire()
+    assert lost.value.names == ("a", "b")
+
+
+@pytest.mark.parametrize("held", range(5))
+def test_deep_reentry_finds_the_only_block_that_still_holds_the_lock(client, held):
+    with contextlib.ExitStack() as stack:
+        handles = [stack.enter_context(client.lock("k")) for _ in range(5)]
+        for handle in handles[:held] + handles[held + 1 :]:
+            handle.release()
+        with client.lock("k", wait=0) as inner:
+            assert inner.token == handles[held].token
+
+
+def test_deep_reentry_finds_a_reader_behind_the_readers_of_another_owner(client):
+    reader = functools.partial(client.lock, "k", shared=True)
+    with reader(reentrant=False), reader() as first, reader() as repeated:
+        with reader(reentrant=False), reader(reentrant=False):
+            repeated.release()
+            with reader() as inner:
+                assert inner.owner == first.owner
 
 
 # ---- The options reentrant and label ----

@@ -179,6 +179,15 @@ class Outlast(unittest.TestCase):
             self.assertIsNone(locks.lock("a", reentrant=False).try_acquire())
         self.assert_ended(sales=1)
 
+    def test_any_block_from_before_the_transaction_excludes_its_other_holders(self) -> None:
+        lock = locks.lock("a")
+        with lock as outermost, lock, lock as innermost, transaction.atomic():
+            in_block(lock)
+            outermost.release()
+            innermost.release()
+            self.assertIsNone(locks.lock("a", reentrant=False).try_acquire())
+        self.assert_ended(sales=1)
+
     def test_acquire_for_transaction_reenters_from_a_copy_of_the_context(self) -> None:
         with transaction.atomic():
             for _ in range(2):
