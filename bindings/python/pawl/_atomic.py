@@ -152,10 +152,8 @@ def open_transactions() -> list[Transaction]:
     if sys.modules["django"].VERSION >= (4, 1):
         used = connections.all(initialized_only=True)
     else:
-        used = [
-            connections[name] for name in connections if hasattr(connections._connections, name)
-        ]
-    return list(filter(None, map(open_transaction, used)))
+        used = [getattr(connections._connections, name, None) for name in connections]
+    return [found for each in used if each and (found := open_transaction(each))]
 
 
 def enclosing_transactions() -> list[Transaction]:

@@ -6,7 +6,6 @@ import _thread
 import asyncio
 import atexit
 import collections
-import contextlib
 import ctypes
 import functools
 import itertools
@@ -44,6 +43,9 @@ _MISSED_RELEASE_ADVICE = "if the work has already ended, release() was not calle
 # interrupt a wait.
 SIGNAL_CHECK_S = 0.2
 _GREEN_POLL_S = 0.05
+# The most completed calls that are collected before their callers are woken. Under load, one
+# dispatch can go on for thousands of calls.
+_BATCH_MAX = 32
 # How long the interpreter's exit waits for a client to close. Without a limit, a stuck credentials
 # callback or log handler would hang the exit.
 _EXIT_TIMEOUT_S = 5
@@ -92,16 +94,37 @@ class TaskWaiter:
         self.future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
     def wake(self) -> None:
-        call_in_loop(self.future.get_loop(), self._resolve)
-
-    def _resolve(self) -> None:
-        if not self.future.done():
-            self.future.set_result(None)
+        call_in_loop(self.future.get_loop(), _resolve, [self.future])
 
 
-def call_in_loop(loop: asyncio.AbstractEventLoop, function: Callable[[], object]) -> None:
-    with contextlib.suppress(RuntimeError):  # the loop is closed
-        loop.call_soon_threadsafe(function)
+Waiter = ThreadWaiter | TaskWaiter
+
+
+def _resolve(futures: list[asyncio.Future[None]]) -> None:
+    for future in futures:
+        if not future.done():
+            future.set_result(None)
+
+
+def _wake_all(waiters: list[Waiter]) -> None:
+    """Wake each event loop only once, because a wakeup costs more than the rest of a completion."""
+    by_loop: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
+    for waiter in waiters:
+        if isinstance(waiter, TaskWaiter):
+            by_loop.setdefault(waiter.future.get_loop(), []).append(waiter.future)
+        else:
+            waiter.wake()
+    for loop, futures in by_loop.items():
+        call_in_loop(loop, _resolve, futures)
+
+
+def call_in_loop(
+    loop: asyncio.AbstractEventLoop, function: Callable[..., object], *arguments: object
+) -> None:
+    try:
+        loop.call_soon_threadsafe(function, *arguments)
+    except RuntimeError:  # the loop is closed
+        return
 
 
 class Connection:
@@ -133,7 +156,8 @@ class Connection:
         self._on_log = native.LogCallback(self._log)
         self._on_acquired = native.AcquireCallback(self._complete)
         self._on_released = native.DoneCallback(self._complete)
-        self._completions: dict[int, Completion] = {}
+        self._completions: dict[int, tuple[Completion, Waiter]] = {}
+        self._batch: list[Waiter] = []  # of completed calls; only the dispatch thread uses it
         # Functions that other threads have queued for the dispatch thread.
         self._deferred: collections.deque[Callable[[], object]] = collections.deque()
         self._pid = os.getpid()
@@ -194,23 +218,29 @@ class Connection:
         options: native.LockOptions,
         cancel_id: ctypes.c_uint64,
         completion: Completion,
+        waiter: Waiter,
     ) -> None:
         number = next(self.ids)
-        self._completions[number] = completion
+        self._completions[number] = completion, waiter
         if result := self.call(
             native.acquire_async, names, count, options, self._on_acquired, number, cancel_id
         ):
-            self._complete(number, result)
+            self._fail(number, result)
 
-    def start_release(self, pointer: native.LockPointer, completion: Completion) -> None:
+    def start_release(
+        self, pointer: native.LockPointer, completion: Completion, waiter: Waiter
+    ) -> None:
         number = next(self.ids)
-        self._completions[number] = completion
+        self._completions[number] = completion, waiter
         if result := native.lock_release_async(pointer, self._on_released, number):
-            self._complete(number, result)
+            self._fail(number, result)
 
-    def _complete(self, number: int, result: int, address: int | None = None) -> None:
-        if completion := self._completions.pop(number, None):
-            completion(result, address)
+    def _fail(self, number: int, result: int) -> None:
+        """End a call whose callback libpawl will not run."""
+        if pending := self._completions.pop(number, None):
+            completion, waiter = pending
+            completion(result, None)
+            waiter.wake()
 
     # ---- Callbacks on other threads ----
 
@@ -262,13 +292,29 @@ class Connection:
 
     # ---- The dispatch thread ----
 
+    def _complete(self, number: int, result: int, address: int | None = None) -> None:
+        if pending := self._completions.pop(number, None):
+            completion, waiter = pending
+            completion(result, address)
+            self._batch.append(waiter)
+            if len(self._batch) >= _BATCH_MAX:
+                self._wake_batch()
+
+    def _wake_batch(self) -> None:
+        waiters, self._batch = self._batch, []
+        _wake_all(waiters)
+
+    def _dispatch(self, wait_ms: int) -> None:
+        native.client_dispatch(self._address, wait_ms)
+        self._wake_batch()
+
     def _run(self) -> None:
         try:
             if self.is_green:
                 self._dispatch_in_greenlet()
             else:
                 while not self._closing:
-                    native.client_dispatch(self._address, native.FOREVER)
+                    self._dispatch(native.FOREVER)
                     self._run_deferred()
         finally:
             self._shut_down()
@@ -282,7 +328,7 @@ class Connection:
             while not self._closing and self._pid == os.getpid():
                 try:
                     if is_ready:
-                        _green.run_without_signals(lambda: self.call(native.client_dispatch, 0))
+                        _green.run_without_signals(lambda: self._dispatch(0))
                     # Run each deferred function in its own greenlet, because it may block.
                     while self._deferred:
                         _thread.start_new_thread(self._deferred.popleft(), ())
@@ -311,8 +357,9 @@ class Connection:
                 self._notify_holders()
         finally:
             _open.discard(self)
+            self._wake_batch()
             for number in self._completions.copy():
-                self._complete(number, native.ECLOSED)
+                self._fail(number, native.ECLOSED)
 
     def _notify_holders(self) -> None:
         # The client has closed, so nothing renews its locks. Report each as lost, unless the

@@ -83,13 +83,13 @@ def scope_that_keeps(hold: Hold) -> RequestScope | None:
     """
     if hold._settings.guards_endpoint:
         return current.get()
-    if "django.db" not in sys.modules or not hold._settings.protects_transactions:
+    scope = current.get()
+    if not scope or "django.db" not in sys.modules or not hold._settings.protects_transactions:
         return None
     if set(hold.names) <= {name for outer in hold._reentered for name in outer.names}:
         # This is only a re-entry. The outer holds keep all of its names locked after the block.
         return None
-    scope = current.get()
-    return scope if scope and _is_in_atomic_request() else None
+    return scope if _is_in_atomic_request() else None
 
 
 def check_before_commit(hold: Hold, request: RequestScope) -> None:

@@ -15,7 +15,7 @@ from typing import NamedTuple, TypeVar
 
 from . import _native as native
 from ._atomic import Transaction, enclosing_transactions, refuse_commits
-from ._connection import Connection, Connector, TaskWaiter, ThreadWaiter
+from ._connection import Connection, Connector, TaskWaiter, ThreadWaiter, Waiter
 from ._errors import (
     LOSS_REASONS,
     Error,
@@ -146,15 +146,14 @@ class Hold:
                 self._record_if_loss(result)
             if self._connection.is_green:
                 waiter = ThreadWaiter(self._connection)
-                self._send_release(waiter.wake)
+                self._send_release(waiter)
                 waiter.wait()
             elif result := native.lock_release(self._pointer):
                 self._record_if_loss(result)
             self._released = self._release_sent = True
         finally:
             self._abandon()
-            if self._is_observed or self._losses:
-                self._report_release()
+            self._report_release()
 
     async def release_async(self) -> None:
         """Like release(), without blocking the event loop.
@@ -211,7 +210,7 @@ class Hold:
             if not self._try_on_this_thread(names, options):
                 self._connection.warn_if_in_event_loop()
                 waiter = ThreadWaiter(self._connection)
-                self._send_acquire(names, options, waiter.wake)
+                self._send_acquire(names, options, waiter)
                 waiter.wait()
             self._end_acquire()
         except BaseException as error:
@@ -223,7 +222,7 @@ class Hold:
     ) -> None:
         try:
             waiter = TaskWaiter()
-            self._send_acquire(*self._register(options, owner, default_wait_ms), waiter.wake)
+            self._send_acquire(*self._register(options, owner, default_wait_ms), waiter)
             await waiter.future
             self._end_acquire()
         except BaseException as error:
@@ -267,7 +266,7 @@ class Hold:
         return False
 
     def _send_acquire(
-        self, names: native.Names, options: native.LockOptions, wake: Callable[[], None]
+        self, names: native.Names, options: native.LockOptions, waiter: Waiter
     ) -> None:
         def complete(result: int, address: int | None) -> None:
             self._connection.store_responds = result in (native.OK, native.EBUSY)
@@ -277,10 +276,11 @@ class Hold:
             # The caller was canceled or interrupted before the lock arrived, so release it at once.
             if self._released and address:
                 native.lock_release_async(self._pointer, _NO_CALLBACK, None)
-            wake()
 
         self._cancel_id = ctypes.c_uint64()
-        self._connection.start_acquire(names, len(self.names), options, self._cancel_id, complete)
+        self._connection.start_acquire(
+            names, len(self.names), options, self._cancel_id, complete, waiter
+        )
 
     def _end_acquire(self) -> None:
         if self._failure:
@@ -333,12 +333,10 @@ class Hold:
 
     # ---- Release ----
 
-    def _send_release(self, wake: Callable[[], None]) -> None:
-        def complete(result: int, _: int | None) -> None:
-            self._record_if_loss(result)
-            wake()
-
-        self._connection.start_release(self._pointer, complete)
+    def _send_release(self, waiter: Waiter) -> None:
+        self._connection.start_release(
+            self._pointer, lambda result, _: self._record_if_loss(result), waiter
+        )
         self._released = self._release_sent = True
 
     def _start_release(self) -> asyncio.Future[None] | None:
@@ -348,7 +346,7 @@ class Hold:
         try:
             self._record_if_loss(native.lock_check(self._pointer))
             waiter = TaskWaiter()
-            self._send_release(waiter.wake)
+            self._send_release(waiter)
             return waiter.future
         finally:
             self._abandon()
@@ -593,7 +591,7 @@ class Hold:
         if self._losses:
             self._report_loss()
         granted_at, self._granted_at = self._granted_at, None
-        if granted_at is not None:
+        if granted_at is not None and (self._is_observed or self._losses):
             self._report(
                 "released", time.monotonic() - granted_at, self._losses[0] if self._losses else None
             )

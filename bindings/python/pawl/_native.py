@@ -247,12 +247,9 @@ acquire_async = _function(
     AcquireCallback,
     c_void_p,
     POINTER(c_uint64),
-    blocks=True,
 )
 cancel = _function("cancel", c_int, c_void_p, c_uint64, blocks=True)
-lock_release_async = _function(
-    "lock_release_async", c_int, c_void_p, DoneCallback, c_void_p, blocks=True
-)
+lock_release_async = _function("lock_release_async", c_int, c_void_p, DoneCallback, c_void_p)
 lock_extend = _function("lock_extend", c_int, c_void_p, c_int64, blocks=True)
 lock_detach = _function("lock_detach", c_int, c_void_p, c_char_p, c_size_t, blocks=True)
 lock_name = _function("lock_name", c_char_p, c_void_p)

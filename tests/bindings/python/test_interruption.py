@@ -14,6 +14,7 @@ import threading
 import weakref
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from python_binding import PACKAGE, is_free, pawl, run_python, start_python, with_client
@@ -301,6 +302,26 @@ def test_close_ends_pending_waits(client, redis):
     for call in (client.lock("k").acquire, client.stats, lambda: client.inspect("k")):
         with pytest.raises(pawl.UsageError, match="closed"):
             call()
+
+
+def test_calls_that_end_together_wake_each_event_loop_only_a_few_times(client, redis):
+    n_tasks = 100
+
+    async def wait_in_tasks():
+        loop = asyncio.get_running_loop()
+        with mock.patch.object(
+            loop, "call_soon_threadsafe", wraps=loop.call_soon_threadsafe
+        ) as wake:
+            waits = [client.lock("k", wait=None).acquire_async() for _ in range(n_tasks)]
+            return await asyncio.gather(*waits, return_exceptions=True), wake.call_count
+
+    with pawl.Client(redis.url) as other, other.lock("k"), ThreadPoolExecutor() as pool:
+        loops = [pool.submit(asyncio.run, wait_in_tasks()) for _ in range(2)]
+        await_true(lambda: client.stats().waiting == 2 * n_tasks, "the waiters")
+        client.close()
+        for errors, n_wakeups in (loop.result(20) for loop in loops):
+            assert {type(error) for error in errors} == {pawl.UsageError}
+            assert n_wakeups < n_tasks / 2
 
 
 def test_close_leaves_a_held_lock_to_expire_and_notifies_its_holder(client, redis, caplog):
