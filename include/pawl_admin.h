@@ -145,6 +145,18 @@ typedef void (*pawl_inspect_cb)(void *arg, int result, struct pawl_lock_info *in
 int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspect_cb cb, void *arg);
 
 #define PAWL_LIST_AMBIGUOUS 1u /* Also list Redis strings, which may be SET NX locks. */
+/* If no lock is found, set pawl_lock_list.traces. On Redis that takes a second scan. */
+#define PAWL_LIST_TRACES 2u
+
+/* Whether pawl has left any data in the store under the client's prefix. It helps to tell an idle
+ * store from a wrong address or prefix. */
+enum pawl_traces {
+    PAWL_TRACES_UNKNOWN,  /* Not checked, or the store cannot tell. */
+    PAWL_TRACES_FOUND,    /* pawl has used this store with this prefix. */
+    PAWL_TRACES_NONE,     /* There is no such data. */
+    PAWL_TRACES_NO_FOLDER /* The folder of a file store does not exist. The first lock creates it.
+                           */
+};
 
 /* The result of pawl_list(). The list owns the snapshots that it points to. Later versions may
  * append members. */
@@ -155,6 +167,7 @@ struct pawl_lock_list {
     int truncated;
     size_t n_unreadable; /* Locks left out because this version of pawl cannot read their format. */
     int may_miss_shards; /* 1 if the shards behind a proxy could not all be scanned. */
+    enum pawl_traces traces; /* See PAWL_LIST_TRACES. */
 };
 
 /**
@@ -164,7 +177,7 @@ struct pawl_lock_list {
  * only part of the call may be missing. Each request has a timeout, but the whole call has none.
  *
  * @param pattern       A glob with *, ? and [...], matched without the prefix. NULL matches all.
- * @param flags         0 or PAWL_LIST_AMBIGUOUS.
+ * @param flags         PAWL_LIST_* flags, or 0.
  * @param max_keys      Stop after scanning about this many store keys, locks or not; 0: no limit.
  * @param[out] ret_list Set on success. Free with pawl_lock_list_free().
  * @return PAWL_OK, or an error. An unreachable server is an error, never a shorter list.

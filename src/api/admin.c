@@ -206,11 +206,28 @@ static void sort_and_deduplicate(struct pawl_lock_list *list)
     list->n_locks = n;
 }
 
+/* Sets list->traces. A search that ends early proves nothing, unless it has found a trace. */
+static int find_traces(struct listing *listing)
+{
+    const struct pawli_backend *backend = listing->admin.client->backend;
+    struct pawli_scan scan = { .max_keys = listing->scan.max_keys, .traces = PAWL_TRACES_NONE };
+    int rc;
+
+    if (backend->find_traces == NULL)
+        return 0;
+    rc = backend->find_traces(&listing->admin, &scan);
+    if (rc == PAWL_ENOPERM) /* a user who may not scan can still list one lock by its name */
+        return 0;
+    if (scan.traces != PAWL_TRACES_NONE || !(scan.truncated || scan.may_miss_shards))
+        listing->list->traces = scan.traces;
+    return rc;
+}
+
 int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, size_t max_keys,
               struct pawl_lock_list **ret_list)
 {
     struct listing *listing;
-    int rc = check_arguments(client, flags, PAWL_LIST_AMBIGUOUS, ret_list);
+    int rc = check_arguments(client, flags, PAWL_LIST_AMBIGUOUS | PAWL_LIST_TRACES, ret_list);
 
     if (rc < 0)
         return rc;
@@ -230,7 +247,10 @@ int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, s
         rc = add_name(&listing->scan, listing->scan.pattern, strlen(listing->scan.pattern));
     else
         rc = client->backend->list(&listing->admin, &listing->scan);
-    rc = admin_end(&listing->admin, flush_batch(listing, rc));
+    rc = flush_batch(listing, rc);
+    if (rc == 0 && listing->list->n_locks == 0 && (flags & PAWL_LIST_TRACES) != 0)
+        rc = find_traces(listing);
+    rc = admin_end(&listing->admin, rc);
     if (rc == 0) {
         sort_and_deduplicate(listing->list);
         listing->list->truncated = listing->scan.truncated || listing->scan.may_miss_shards;

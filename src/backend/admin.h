@@ -43,9 +43,18 @@ struct pawli_scan {
     bool truncated;       /* Set by the backend if it stops at max_keys. */
     bool may_miss_shards; /* Set by the backend if it cannot scan each shard behind a proxy. */
     /* The backend calls this for each matching name, without the client's prefix. It may block. If
-     * it returns an error, the backend must end the scan. */
+     * it returns an error, the backend must end the scan. It is NULL in find_traces. */
     int (*add)(struct pawli_scan *scan, const char *name, size_t len);
+    enum pawl_traces traces; /* The result of find_traces. PAWL_TRACES_NONE at its start. */
 };
+
+/* Returns the traces in a store that pawl has used, but that keeps no record of the prefixes. */
+static inline enum pawl_traces pawli_traces_of_used_store(const struct pawli_admin *admin)
+{
+    const char *prefix = admin->options->prefix;
+
+    return prefix == NULL || prefix[0] == '\0' ? PAWL_TRACES_FOUND : PAWL_TRACES_UNKNOWN;
+}
 
 /* Marks a text for the CLI's translation catalog. */
 #define N_(text) text

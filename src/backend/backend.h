@@ -306,6 +306,8 @@ struct pawli_backend {
     /* Finds lock names for pawl_list(). list, diagnose and init block, and run on the application's
      * thread instead of the event loop: see backend/admin.h. */
     int (*list)(struct pawli_admin *admin, struct pawli_scan *scan);
+    /* Implements PAWL_LIST_TRACES, and blocks like list. NULL if a released lock leaves nothing. */
+    int (*find_traces)(struct pawli_admin *admin, struct pawli_scan *scan);
     /* Implements pawl_diagnose(). Reports an unreachable server as a finding, and fails only if no
      * server could be checked. */
     int (*diagnose)(struct pawli_admin *admin, struct pawli_report *report);

@@ -73,13 +73,25 @@ public sealed class LockList(IList<LockInfo> locks) : ReadOnlyCollection<LockInf
     /// this version cannot read.
     /// </summary>
     public int UnreadableCount { get; init; }
+
+    /// <summary>Whether pawl has left any data in the store under the provider's prefix.</summary>
+    internal StoreTraces Traces { get; init; }
 }
+
+/// <summary>The values of libpawl's <c>enum pawl_traces</c>.</summary>
+internal enum StoreTraces { Unknown, Found, None, NoFolder }
 
 /// <summary>A snapshot of a held lock.</summary>
 public sealed class LockInfo
 {
     /// <summary>The lock name.</summary>
     public required string Name { get; init; }
+
+    /// <summary>The bytes of the name if they are not UTF-8, so that <see cref="Name"/> is inexact. Otherwise null.</summary>
+    internal byte[]? RawName { get; init; }
+
+    /// <summary>The name as the store has it.</summary>
+    internal byte[] NameBytes => RawName ?? System.Text.Encoding.UTF8.GetBytes(Name);
 
     /// <summary>How the lock is held.</summary>
     public LockMode Mode { get; init; }

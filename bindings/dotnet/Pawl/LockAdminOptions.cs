@@ -8,6 +8,9 @@ public sealed class LockListOptions
     /// negative. The default, 0, means no limit.
     /// </summary>
     public int MaxKeys { get; init; }
+
+    /// <summary>Whether an empty list gets <see cref="LockList.Traces"/>.</summary>
+    internal bool FindsTraces { get; init; }
 }
 
 /// <summary>The options of <see cref="ILockAdmin.ForceReleaseAsync"/>.</summary>

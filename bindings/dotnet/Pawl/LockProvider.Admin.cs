@@ -1,4 +1,5 @@
-using System.Runtime.InteropServices;
+using System.Text;
+using System.Text.Unicode;
 
 namespace Pawl;
 
@@ -7,6 +8,12 @@ public sealed partial class LockProvider : ILockAdmin
 {
     /// <inheritdoc/>
     public string Address { get; }
+
+    /// <summary>The value of <see cref="PawlOptions.Prefix"/>. The address can set a prefix too.</summary>
+    internal string? Prefix { get; }
+
+    /// <summary>The address as it was given, or null if it has a secret or the password comes from a callback.</summary>
+    internal string? AddressForCommands { get; }
 
     /// <inheritdoc/>
     public Task<LockInfo?> InspectAsync(string name, CancellationToken cancellationToken = default)
@@ -21,7 +28,7 @@ public sealed partial class LockProvider : ILockAdmin
         CheckAdminCall(pattern, cancellationToken);
         var maxKeys = options?.MaxKeys ?? 0;
         ArgumentOutOfRangeException.ThrowIfNegative(maxKeys);
-        return Task.Run(() => List(pattern, maxKeys)).WaitAsync(cancellationToken);
+        return Task.Run(() => List(pattern, maxKeys, options is { FindsTraces: true } ? Native.LIST_TRACES : 0)).WaitAsync(cancellationToken);
     }
 
     /// <inheritdoc/>
@@ -42,13 +49,16 @@ public sealed partial class LockProvider : ILockAdmin
         return Task.Run(() => Diagnose(options?.Production ?? false, options?.ReadOnly ?? false)).WaitAsync(cancellationToken);
     }
 
-    private static unsafe string Redact(string url)
+    private static unsafe string Redact(string url, uint flags = 0)
     {
         const int Size = 1024;
         var text = stackalloc byte[Size];
-        Native.pawl_url_redact(url, flags: 0, text, Size);
+        Native.pawl_url_redact(url, flags, text, Size);
         return Native.Text((nint)text);
     }
+
+    // The redacted form also masks the parts that may be a misplaced password.
+    private static bool HasSecret(string url) => Redact(url, Native.REDACT_REMOVE) != url || Redact(url).Contains("***", StringComparison.Ordinal);
 
     private void CheckAdminCall(string name, CancellationToken cancellationToken)
     {
@@ -72,9 +82,9 @@ public sealed partial class LockProvider : ILockAdmin
     private unsafe int StartInspect(string name, nint arg) =>
         Native.pawl_inspect_async(Client.Pointer, name, &NativeCall.OnObject, arg);
 
-    private unsafe LockList List(string pattern, int maxKeys)
+    private unsafe LockList List(string pattern, int maxKeys, uint flags)
     {
-        Result.Of(Native.pawl_list(Client.Pointer, pattern, flags: 0, maxKeys, out var list)).ThrowIfFailed();
+        Result.Of(Native.pawl_list(Client.Pointer, pattern, flags, maxKeys, out var list)).ThrowIfFailed();
         var locks = new LockInfo[list->n_locks];
         for (var i = 0; i < locks.Length; i++)
             locks[i] = Copy((nint)list->locks[i]);
@@ -83,6 +93,7 @@ public sealed partial class LockProvider : ILockAdmin
             IsTruncated = list->truncated != 0,
             MayMissShards = list->may_miss_shards != 0,
             UnreadableCount = (int)list->n_unreadable,
+            Traces = (StoreTraces)list->traces,
         };
         Native.pawl_lock_list_free(list);
         return copy;
@@ -124,9 +135,11 @@ public sealed partial class LockProvider : ILockAdmin
         var waiters = new LockWaiter[info->waiters_len];
         for (var i = 0; i < waiters.Length; i++)
             waiters[i] = CopyWaiter(*info->waiters[i]);
+        var name = new ReadOnlySpan<byte>((void*)info->name, (int)info->name_len);
         return new()
         {
-            Name = Marshal.PtrToStringUTF8(info->name, (int)info->name_len),
+            Name = Encoding.UTF8.GetString(name),
+            RawName = Utf8.IsValid(name) ? null : name.ToArray(),
             Mode = ToMode(info->mode),
             Limit = info->limit == 0 ? null : info->limit,
             IsForeign = info->kind != Native.KIND_PAWL,

@@ -577,6 +577,7 @@ struct admin_job {
     char path[PAWLI_DETAIL_LEN];
     bool is_private;
     int64_t created_at;
+    enum pawl_traces traces;
 
     struct file_store *store;
     struct pawli_timer timer;
@@ -657,6 +658,20 @@ static int file_list(struct pawli_admin *admin, struct pawli_scan *scan)
     if (rc == 0)
         rc = pawli_scan_names(admin, scan, &job.names);
     pawli_buf_destroy(&job.names);
+    return rc;
+}
+
+static int find_traces(struct admin_job *job, struct pawli_folder *folder)
+{
+    return pawli_folder_find_traces(folder, &job->traces);
+}
+
+static int file_find_traces(struct pawli_admin *admin, struct pawli_scan *scan)
+{
+    struct admin_job job = { 0 };
+    int rc = run_job(admin, &job, find_traces);
+
+    scan->traces = job.traces == PAWL_TRACES_FOUND ? pawli_traces_of_used_store(admin) : job.traces;
     return rc;
 }
 
@@ -752,6 +767,7 @@ const struct pawli_backend pawli_file_backend = {
     .is_idle = file_is_idle,
     .close = file_close,
     .list = file_list,
+    .find_traces = file_find_traces,
     .diagnose = file_diagnose,
     .init = file_init,
     PAWLI_ORDERED_FUNCTIONS,

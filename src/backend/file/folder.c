@@ -20,6 +20,7 @@
 #include <string.h>
 
 #include <pawl.h>
+#include <pawl_admin.h>
 
 #include "platform/folder.h"
 #include "platform/libc.h"
@@ -461,6 +462,19 @@ int pawli_folder_check(struct pawli_folder *folder)
         return rc < 0 ? rc : identify_boot(folder);
     }
     return rc < 0 ? rc : reserve_revisions(folder, 0, 0);
+}
+
+int pawli_folder_find_traces(struct pawli_folder *folder, enum pawl_traces *ret_traces)
+{
+    int rc = find_file(folder, STATE);
+
+    if (rc == 0)
+        *ret_traces = PAWL_TRACES_FOUND;
+    else if (pawli_folder_check_writable(folder->path) == PAWLI_FILE_MISSING)
+        *ret_traces = PAWL_TRACES_NO_FOLDER;
+    else
+        *ret_traces = PAWL_TRACES_NONE;
+    return MIN(rc, 0);
 }
 
 int pawli_folder_check_room(struct pawli_folder *folder)

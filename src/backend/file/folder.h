@@ -23,6 +23,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <pawl_admin.h>
+
 #include "core/result.h"
 #include "platform/folder.h"
 #include "util/buf.h"
@@ -117,6 +119,8 @@ void pawli_folder_destroy(struct pawli_folder *folder);
 /* Checks that the folder is usable. If it already has pawl's state file, registers this client as
  * pawli_folder_join() does. Otherwise it creates nothing. */
 int pawli_folder_check(struct pawli_folder *folder);
+/* Finds out whether the folder exists, and whether pawl has used it. Creates nothing. */
+int pawli_folder_find_traces(struct pawli_folder *folder, enum pawl_traces *ret_traces);
 /* Checks that new files can be written to the folder, without creating any. */
 int pawli_folder_check_room(struct pawli_folder *folder);
 /* Registers this client in the folder. Creates and checks the folder, and discards the entries from

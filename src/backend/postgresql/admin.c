@@ -170,6 +170,16 @@ int pawli_pg_list(struct pawli_admin *admin, struct pawli_scan *scan)
     return session_close(&s, rc);
 }
 
+int pawli_pg_find_traces(struct pawli_admin *admin, struct pawli_scan *scan)
+{
+    struct session s;
+    int rc = session_open(&s, admin);
+
+    if (rc == 0 && s.has_table)
+        scan->traces = pawli_traces_of_used_store(admin);
+    return session_close(&s, rc);
+}
+
 /* ---- Init ---- */
 
 /* Adds advice on fixing the schema to the session's error detail. Returns `error` unchanged. */

@@ -820,6 +820,7 @@ const struct pawli_backend pawli_postgresql_backend = {
     .is_idle = postgresql_is_idle,
     .close = postgresql_close,
     .list = pawli_pg_list,
+    .find_traces = pawli_pg_find_traces,
     .diagnose = pawli_pg_diagnose,
     .init = pawli_pg_init,
     PAWLI_ORDERED_FUNCTIONS,

@@ -95,6 +95,7 @@ static inline struct pawli_pg_store *pawli_pg_store_of(const struct pawli_store 
 
 /* The list, diagnose and init functions of struct pawli_backend, implemented in admin.c. */
 int pawli_pg_list(struct pawli_admin *admin, struct pawli_scan *scan);
+int pawli_pg_find_traces(struct pawli_admin *admin, struct pawli_scan *scan);
 int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report);
 int pawli_pg_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);
 

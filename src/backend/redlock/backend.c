@@ -356,6 +356,7 @@ const struct pawli_backend pawli_redlock_backend = {
     .extend = pawli_redlock_extend,
     .query = pawli_redlock_query,
     .list = pawli_redlock_list,
+    .find_traces = pawli_redlock_list,
     .diagnose = pawli_redlock_diagnose,
     .init = pawli_redlock_init,
 };

@@ -30,7 +30,7 @@ internal static unsafe partial class Native
     public const int SQL_TABLE = 0, SQL_CLAIM = 1, SQL_CHECK = 2;
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
-    public const uint NO_RENEW = 1, FORCE_NOW = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
+    public const uint NO_RENEW = 1, FORCE_NOW = 1, LIST_TRACES = 2, REDACT_REMOVE = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
     public const long FOREVER = -1, NO_WAIT = -2, NO_GRACE = -2;
     public const long LEASE_MIN_MS = 100, LEASE_MAX_MS = 3600000, WAIT_MAX_MS = 604800000, MAX_HOLD_MAX_MS = 2592000000;
 
@@ -96,7 +96,7 @@ internal static unsafe partial class Native
         public LockInfo** locks;
         public int truncated;
         public nint n_unreadable;
-        public int may_miss_shards;
+        public int may_miss_shards, traces;
     }
 
     public struct Finding
@@ -172,6 +172,8 @@ internal static unsafe partial class Native
 
     [LibraryImport(Library)]
     public static partial nint pawl_strerror(int result);
+    [LibraryImport(Library)]
+    public static partial nint pawl_result_name(int result);
     [LibraryImport(Library)]
     public static partial int pawl_result_class(int result);
     [LibraryImport(Library)]

@@ -39,19 +39,22 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
         // Leave an invalid lock name out of the message, because the name may be huge.
         if (lockName is not null && Code != Native.ENAME)
             message = $"Lock '{lockName}': {message}";
+        var resultName = Native.Text(Native.pawl_result_name(Code));
         return (Code, Native.pawl_result_class(Code)) switch
         {
             (Native.ECLOSED, _) => new ObjectDisposedException(nameof(LockProvider)),
             (Native.ENAME, _) => new InvalidLockNameException(message) { LockName = lockName },
-            (_, Native.CLASS_USAGE) => new LockUsageException(message) { LockName = lockName },
+            (_, Native.CLASS_USAGE) => new LockUsageException(message) { LockName = lockName, ResultName = resultName },
             (_, Native.CLASS_DENIED) => new LockAccessDeniedException(message)
             {
                 LockName = lockName,
+                ResultName = resultName,
                 LacksPermission = Code == Native.ENOPERM,
             },
             _ => new LockStoreException(message)
             {
                 LockName = lockName,
+                ResultName = resultName,
                 IsTransient = Code != Native.EVERSION,
                 IsOutage = Code is not (Native.ENOSPACE or Native.EVERSION),
                 IsNotReady = Code == Native.ENOTREADY,

@@ -16,7 +16,7 @@
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/topology/topology.h"
 
-/* These implement list, diagnose and init of struct pawli_backend. */
+/* These implement list and find_traces, diagnose and init of struct pawli_backend. */
 int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan);
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report);
 int pawli_redis_init(struct pawli_admin *admin, uint64_t token_offset, unsigned flags);

@@ -26,6 +26,10 @@
  * share the connection, and wait behind the batch. */
 #define BATCH_KEYS 128
 #define MAX_FIELDS 512 /* HKEYS on a larger hash could block the server */
+/* Matches pawl's helper keys, such as token counters and recovery markers, which outlast the locks.
+ * It allows for a longer prefix than the client's, because the client would list those locks too.
+ */
+#define TRACES_GLOB "*" PAWLI_RESERVED "?:{*"
 
 /* A batch of keys from SCAN, while HLEN and HKEYS rule out those that cannot be locks. After an
  * unexpected reply, such as a redirect, a key remains a candidate, so that no lock is missed. */
@@ -120,15 +124,19 @@ static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
                        const char *shard_key, const char *glob, size_t prefix_len,
                        size_t *n_scanned)
 {
-    /* Normally scan only hashes. To include string locks, pass NULL, which ends the argument list
-     * before "TYPE hash". */
-    const char *type_option = (scan->flags & PAWL_LIST_AMBIGUOUS) != 0 ? NULL : "TYPE";
+    bool seeks_traces = scan->add == NULL;
+    /* Normally scan only hashes. To include strings, pass NULL, which ends the argument list before
+     * "TYPE hash". */
+    const char *type_option =
+        seeks_traces || (scan->flags & PAWL_LIST_AMBIGUOUS) != 0 ? NULL : "TYPE";
     char cursor[32] = "0";
     int rc = 0;
 
     do {
         const redisReply *reply, *keys;
 
+        if (scan->traces == PAWL_TRACES_FOUND)
+            break;
         if (*n_scanned >= scan->max_keys) {
             scan->truncated = true;
             break;
@@ -147,7 +155,9 @@ static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
             pawli_session_fail(session, reply);
             return SCAN_REFUSED;
         }
-        for (size_t i = 0; rc == 0 && i < keys->elements; i += BATCH_KEYS)
+        if (seeks_traces && keys->elements > 0)
+            scan->traces = PAWL_TRACES_FOUND;
+        for (size_t i = 0; !seeks_traces && rc == 0 && i < keys->elements; i += BATCH_KEYS)
             rc = add_candidates(session, scan, keys->element + i,
                                 MIN(keys->elements - i, BATCH_KEYS), prefix_len);
         (void)snprintf(cursor, sizeof cursor, "%s", pawli_reply_at(reply, 0)->str);
@@ -182,7 +192,7 @@ static int scan_proxy(struct pawli_session *session, struct pawli_scan *scan, co
 int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan)
 {
     const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
-    char *glob = build_glob(prefix, scan->pattern);
+    char *glob = build_glob(prefix, scan->add == NULL ? TRACES_GLOB : scan->pattern);
     struct pawli_session session = { .admin = admin };
     size_t n_scanned = 0;
     int rc = glob == NULL ? PAWL_ENOMEM : 0;
