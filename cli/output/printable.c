@@ -1,4 +1,4 @@
-/* UTF-8 decoding, escaping and shell quoting. See printable.h. */
+/* Escaping, display widths and shell quoting. See printable.h. */
 #include "output/printable.h"
 
 #include <stdbool.h>
@@ -6,56 +6,38 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "src/util/utf8.h"
+
 /* Decodes one UTF-8 character and returns its length. An invalid byte is a character of its own
  * with the code point 0, so it is escaped like a control character. */
-static size_t utf8_next(const unsigned char *s, size_t n, unsigned *ret_point)
+static size_t utf8_next(const char *s, size_t n, uint32_t *ret_point)
 {
-    static const unsigned min_point[] = { 0, 0, 0x80, 0x800, 0x10000 };
-    size_t len = s[0] < 0x80 ? 1 : s[0] >= 0xf0 ? 4 : s[0] >= 0xe0 ? 3 : 2;
-    unsigned point = len == 1 ? s[0] : s[0] & (0x7fu >> len);
+    size_t len;
 
     *ret_point = 0;
-    if (len > n || (s[0] >= 0x80 && s[0] < 0xc2) || s[0] > 0xf4)
-        return 1;
-    for (size_t i = 1; i < len; i++) {
-        if ((s[i] & 0xc0) != 0x80)
-            return 1;
-        point = point << 6 | (s[i] & 0x3fu);
-    }
-    if (point < min_point[len] || point > 0x10ffff || (point >= 0xd800 && point <= 0xdfff))
-        return 1;
-    *ret_point = point;
-    return len;
-}
-
-/* True for control characters, line separators, bidirectional marks and invisible characters. */
-static bool is_control(unsigned point)
-{
-    return point < 0x20 || (point >= 0x7f && point < 0xa0) ||
-           (point >= 0x2028 && point <= 0x202e) || (point >= 0x2060 && point <= 0x2069) ||
-           point == 0xad || point == 0x200b || point == 0x200e || point == 0x200f ||
-           point == 0xfeff;
+    len = pawli_utf8_read(s, n, ret_point);
+    return len > 0 ? len : 1;
 }
 
 static const char *make_printable(const void *bytes, size_t n, bool escape_backslash, char *buf,
                                   size_t len)
 {
-    const unsigned char *s = bytes;
+    const char *s = bytes;
     size_t at = 0;
 
     while (n > 0) {
-        unsigned point;
+        uint32_t point;
         size_t used = utf8_next(s, n, &point), piece_len;
-        char piece[16] = "";
+        char piece[4 * 4 + 1] = "";
         bool fits_with_ellipsis, fits_as_last_piece;
 
         if (point == '\n' || point == '\t' || (point == '\\' && escape_backslash))
             (void)stpcpy(piece, point == '\n' ? "\\n" : point == '\t' ? "\\t" : "\\\\");
-        else if (!is_control(point))
+        else if (!pawli_utf8_is_unprintable(point))
             memcpy(piece, s, used);
         else
             for (size_t i = 0; i < used; i++)
-                (void)snprintf(piece + 4 * i, sizeof piece - 4 * i, "\\x%02x", s[i]);
+                (void)snprintf(piece + 4 * i, sizeof piece - 4 * i, "\\x%02x", (unsigned char)s[i]);
         piece_len = strlen(piece);
         fits_with_ellipsis = at + piece_len + sizeof "..." <= len;
         fits_as_last_piece = n == used && at + piece_len + 1 <= len;
@@ -84,11 +66,11 @@ const char *printable_message(const char *text, char *buf, size_t len)
 
 bool is_printable(const void *bytes, size_t n)
 {
-    unsigned point;
+    uint32_t point;
 
     for (size_t at = 0; at < n;) {
-        at += utf8_next((const unsigned char *)bytes + at, n - at, &point);
-        if (is_control(point))
+        at += utf8_next((const char *)bytes + at, n - at, &point);
+        if (pawli_utf8_is_unprintable(point))
             return false;
     }
     return true;
@@ -96,7 +78,7 @@ bool is_printable(const void *bytes, size_t n)
 
 /* Returns how many terminal columns a code point takes. This approximates wcwidth(), which cannot
  * be used because it needs an installed locale. */
-static size_t point_columns(unsigned point)
+static size_t point_columns(uint32_t point)
 {
     if ((point >= 0x300 && point <= 0x36f) || point == 0x200d ||
         (point >= 0xfe00 && point <= 0xfe0f))
@@ -116,8 +98,8 @@ static size_t walk_columns(const char *text, size_t max_columns, size_t *ret_col
     size_t len = strlen(text), at = 0;
 
     for (*ret_columns = 0; at < len;) {
-        unsigned point;
-        size_t used = utf8_next((const unsigned char *)text + at, len - at, &point);
+        uint32_t point;
+        size_t used = utf8_next(text + at, len - at, &point);
 
         if (*ret_columns + point_columns(point) > max_columns)
             break;
@@ -148,7 +130,8 @@ const char *shell_word(const char *word, char *quoted)
     bool escape = !is_printable(word, strlen(word));
     char *out;
 
-    if (word[0] != '\0' && word[strspn(word, safe)] == '\0')
+    /* zsh replaces a word that begins with '=' by the path of a program. */
+    if (word[0] != '\0' && word[0] != '=' && word[strspn(word, safe)] == '\0')
         return word;
     for (out = stpcpy(quoted, escape ? "$'" : "'"); *word != '\0'; word++) {
         if (escape && strchr(safe, *word) == NULL)

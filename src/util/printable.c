@@ -13,8 +13,10 @@ static void escape_next(char **out, const char **data, const char *end, bool is_
 {
     uint32_t point = 0;
     size_t n = pawli_utf8_read(*data, (size_t)(end - *data), &point);
+    bool is_escaped = is_quoted ? pawli_utf8_is_unprintable(point) || point == '"' || point == '\\'
+                                : pawli_utf8_is_control(point);
 
-    if (n == 0 || pawli_utf8_is_control(point) || (is_quoted && (point == '"' || point == '\\'))) {
+    if (n == 0 || is_escaped) {
         *out += snprintf(*out, 5, "\\x%02x", (unsigned char)**data);
         *data += 1;
     } else {

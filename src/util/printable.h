@@ -10,13 +10,15 @@
 
 #define PAWLI_PRINTABLE_LEN 96
 
-/* Quotes @data, escapes it like pawli_escape() and truncates with "...". Returns @ret_text. */
+/* Quotes @data, writes unprintable characters, invalid UTF-8, quotes and backslashes as \xNN, and
+ * truncates with "...". Returns @ret_text. */
 const char *pawli_printable(const void *data, size_t len, char ret_text[PAWLI_PRINTABLE_LEN]);
 
 #define PAWLI_ESCAPED_SIZE(len) (4 * (len) + 1)
 
 /* Writes control characters and invalid UTF-8 as \xNN. `out` needs PAWLI_ESCAPED_SIZE(len) bytes.
- * Returns the position after the terminating NUL. */
+ * Returns the position after the terminating NUL. Other invisible characters stay, because a valid
+ * owner may have them, and its text must compare equal after an inspection. */
 char *pawli_escape(char *out, const char *data, size_t len);
 
 #define PAWLI_DECIMAL_SIZE 22

@@ -65,6 +65,16 @@ bool pawli_utf8_is_invisible(uint32_t point)
     return IS_IN(ranges, point);
 }
 
+bool pawli_utf8_is_unprintable(uint32_t point)
+{
+    static const struct range ordinary[] = {
+        { ' ', '~' }, { 0x200c, 0x200d }, { 0x3000, 0x3000 }, { 0xfe00, 0xfe0f }
+    };
+
+    return !IS_IN(ordinary, point) &&
+           (pawli_utf8_is_control(point) || pawli_utf8_is_invisible(point));
+}
+
 bool pawli_utf8_is_quote(uint32_t point)
 {
     static const struct range ranges[] = {

@@ -18,6 +18,11 @@ bool pawli_utf8_is_control(uint32_t point);
 /* True for code points that show as nothing, or as a space that is not ASCII. */
 bool pawli_utf8_is_invisible(uint32_t point);
 
+/* True for the code points that are escaped wherever a lock name is shown: the control characters
+ * and the invisible ones. Joiners, variation selectors and the ideographic space are not escaped,
+ * because emoji and ordinary Persian or Chinese text have them. */
+bool pawli_utf8_is_unprintable(uint32_t point);
+
 /* True for ASCII, typographic and full-width quotation marks. */
 bool pawli_utf8_is_quote(uint32_t point);
 

@@ -20,6 +20,7 @@ static void printable_bytes_stay_and_others_are_escaped(void **state)
     check("订单:1", 8, "\"订单:1\"");
     check("订单", 5, "\"订\\xe5\\x8d\"");
     check("\xc2\x9b", 2, "\"\\xc2\\x9b\""); /* a terminal's control sequence introducer */
+    check("a\xc2\xa0\xe2\x80\x8b", 6, "\"a\\xc2\\xa0\\xe2\\x80\\x8b\""); /* invisible spaces */
     check("q\"\\", 3, "\"q\\x22\\x5c\"");
 }
 
