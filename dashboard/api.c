@@ -2,6 +2,7 @@
  * that finds a cache expired reloads it. Nothing else reads the store. */
 #include "api.h"
 
+#include <locale.h>
 #include <pthread.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -10,14 +11,18 @@
 #include <string.h>
 #include <sys/param.h>
 #include <time.h>
+#include <wchar.h>
+#include <wctype.h>
 
 #include <pawl.h>
 #include <pawl_admin.h>
 
+#include "command.h"
 #include "common/lock_info.h"
 #include "common/options.h"
 #include "output/message.h"
 #include "output/printable.h"
+#include "src/util/utf8.h"
 #include "support/log.h"
 
 /* The longest time for which a failed scan is cached. It is shorter than the two minutes after
@@ -64,12 +69,13 @@ struct totals {
 };
 
 static const char *const severity_names[] = { "ok", "info", "skipped", "warn", "fail" };
+static const char *const traces_names[] = { "unknown", "found", "none" };
 
 static const struct settings *config;
 static struct pawl_client *client;
 static char redacted_url[1024];
-/* Options such as --url, with which a suggested pawl command reaches the same store. */
-static const char *command_options;
+static const char *prefix;
+static locale_t unicode; /* the rules of upper and lower case */
 /* The store checks of /metrics. Guarded by the mutex of locks_cache. */
 static struct {
     pthread_t thread;
@@ -123,7 +129,7 @@ static void log_denial(struct cache *cache, const char *task, const char *detail
 
 static int load_locks(struct cache *cache)
 {
-    int rc = pawl_list(client, config->pattern, 0, config->max_keys, &cache->list);
+    int rc = pawl_list(client, config->pattern, PAWL_LIST_TRACES, config->max_keys, &cache->list);
 
     /* Protected mode refuses every remote client, whichever permissions its user has. */
     if (rc == PAWL_ENOPERM && strstr(pawl_error_detail(), "protected mode") != NULL)
@@ -223,15 +229,6 @@ static json_t *text_json(const char *text)
     return json_string(printable_message(text, escaped, sizeof escaped));
 }
 
-static json_t *break_command_json(const struct pawl_lock_info *lock,
-                                  const struct pawl_owner_info *h)
-{
-    char words[BREAK_WORDS_SIZE], quoted[SHELL_WORD_SIZE(PAWL_NAME_MAX)];
-
-    return json_sprintf("pawl %s%s%s %s", break_words(lock, h, words), command_options,
-                        lock->name[0] == '-' ? " --" : "", shell_word(lock->name, quoted));
-}
-
 static json_t *holder_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *h)
 {
     return json_pack("{so so sI ss sI sI sI sI sI so}", "owner", text_json(h->owner), "host",
@@ -239,7 +236,7 @@ static json_t *holder_json(const struct pawl_lock_info *lock, const struct pawl_
                      verdict_name(holder_verdict(lock, h)), "count", (json_int_t)h->count, "token",
                      (json_int_t)h->token, "held_ms", (json_int_t)h->held_ms, "remaining_ms",
                      (json_int_t)h->remaining_ms, "lease_ms", (json_int_t)h->lease_ms,
-                     "break_command", break_command_json(lock, h));
+                     "break_command", command_json(lock, h));
 }
 
 static json_t *waiter_json(const struct pawl_owner_info *w)
@@ -337,28 +334,65 @@ static long query_count(struct http_request *request, const char *name, long fal
     return count;
 }
 
-static bool matches_search(const struct pawl_lock_info *lock, const char *name, const char *search)
+/* Writes @text as the page shows it, in upper case, so that a search ignores case in any script. */
+static const wchar_t *search_form(const char *text, wchar_t ret_form[NAME_TEXT_SIZE])
 {
-    if (search == NULL || strcasestr(name, search) != NULL)
+    char shown[NAME_TEXT_SIZE];
+    const char *next = printable_message(text, shown, sizeof shown), *end = next + strlen(next);
+    wchar_t *out = ret_form;
+
+    for (uint32_t point; next < end; *out++ = (wchar_t)towupper_l(point, unicode))
+        next += pawli_utf8_read(next, (size_t)(end - next), &point);
+    *out = L'\0';
+    return ret_form;
+}
+
+static bool contains(const char *text, const wchar_t *search)
+{
+    wchar_t form[NAME_TEXT_SIZE];
+
+    return wcsstr(search_form(text, form), search) != NULL;
+}
+
+/* @name is the lock's name as the API sends it, with each backslash doubled. */
+static bool matches_search(const struct pawl_lock_info *lock, const char *name,
+                           const wchar_t *search)
+{
+    if (search[0] == L'\0' || contains(lock->name, search) || contains(name, search))
         return true;
     for (size_t i = 0; i < lock->holders_len; i++)
-        if (strcasestr(lock->holders[i]->owner, search) != NULL ||
-            strcasestr(lock->holders[i]->host, search) != NULL)
+        if (contains(lock->holders[i]->owner, search) || contains(lock->holders[i]->host, search))
             return true;
     return false;
 }
 
+/* A missing folder is an error only on the page. It does not make locks fail, because the first
+ * lock creates the folder, so the metrics count the store as up. */
+static void reply_missing_folder(struct http_request *request)
+{
+    http_reply_json(request, 503,
+                    json_pack("{si ss ss ss so}", "status", 503, "code", "PAWL_EADDRESS", "message",
+                              "The lock folder does not exist", "detail", "", "store",
+                              text_json(redacted_url)));
+}
+
 static void reply_locks(struct http_request *request, const struct cache *cache)
 {
-    const char *search = http_query(request, "q"), *exact = http_query(request, "name");
+    const char *query = http_query(request, "q"), *exact = http_query(request, "name");
     long offset = query_count(request, "offset", 0, 1000000000);
     long limit = query_count(request, "limit", PAGE_DEFAULT, PAGE_MAX);
     long contended = query_count(request, "contended", 0, 1);
     json_int_t matched = 0;
     char name[NAME_TEXT_SIZE];
+    wchar_t search[NAME_TEXT_SIZE];
 
     if (offset < 0 || limit < 0 || contended < 0)
         return;
+    if (cache->list->traces == PAWL_TRACES_NO_FOLDER) {
+        reply_missing_folder(request);
+        return;
+    }
+    (void)search_form(query != NULL ? query : "", search);
     json_t *locks = json_array();
     for (size_t i = 0; i < cache->list->n_locks; i++) {
         const struct pawl_lock_info *lock = cache->rows[i].lock;
@@ -372,10 +406,12 @@ static void reply_locks(struct http_request *request, const struct cache *cache)
         matched++;
     }
     json_t *reply =
-        json_pack("{so sI sb sb sI so sI so}", "store", text_json(redacted_url), "age_ms",
-                  (json_int_t)(now_ms() - cache->loaded_ms), "truncated", cache->list->truncated,
-                  "may_miss_shards", cache->list->may_miss_shards, "n_unreadable",
-                  (json_int_t)cache->list->n_unreadable, "totals",
+        json_pack("{so so so ss so sI sb sb sI so sI so}", "store", text_json(redacted_url),
+                  "prefix", text_json(prefix), "pattern", text_json(config->pattern), "traces",
+                  traces_names[cache->list->traces], "break_variables", command_variables_json(),
+                  "age_ms", (json_int_t)(now_ms() - cache->loaded_ms), "truncated",
+                  cache->list->truncated, "may_miss_shards", cache->list->may_miss_shards,
+                  "n_unreadable", (json_int_t)cache->list->n_unreadable, "totals",
                   totals_json(compute_totals(cache->list)), "matched", matched, "locks", locks);
     http_reply_json(request, 200, reply);
 }
@@ -535,7 +571,11 @@ int api_open(const struct settings *settings)
     locks_cache.ttl_ms = settings->interval_ms;
     report_cache.ttl_ms = MAX(settings->check_interval_ms, settings->interval_ms);
     (void)pawl_url_redact(common_options.url, 0, redacted_url, sizeof redacted_url);
-    command_options = hint_options(false);
+    prefix = prefix_in_effect();
+    command_init();
+    unicode = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0);
+    if (unicode == (locale_t)0) /* before glibc 2.35, that locale may not be installed */
+        unicode = duplocale(LC_GLOBAL_LOCALE);
     client_options.flags = common_options.insecure ? PAWL_TLS_INSECURE : 0u;
     log_attach(&client_options);
     return pawl_client_open(common_options.url, &client_options, &client);
@@ -550,5 +590,6 @@ void api_close(void)
     free(checks.text);
     cache_clear(&locks_cache);
     cache_clear(&report_cache);
+    freelocale(unicode);
     pawl_client_close(client);
 }

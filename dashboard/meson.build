@@ -10,7 +10,7 @@ dashboard_static = custom_target('dashboard_static',
   command: embed_files)
 
 programs += executable('pawl-dashboard',
-  'api.c', 'main.c', 'settings.c', dashboard_static, cli_shared_sources, cli_texts, commit_c,
+  'api.c', 'command.c', 'main.c', 'settings.c', dashboard_static, cli_shared_sources, cli_texts, commit_c,
   include_directories: include_directories('../cli'),
   build_rpath: programs_rpath,
   install_rpath: installed_rpath,

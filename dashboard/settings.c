@@ -130,6 +130,7 @@ const struct settings *settings_load(int argc, char **argv)
     options_finish();
 
     values.bind = or_default(values.bind, "localhost");
+    values.pattern = or_default(values.pattern, "*");
     values.port = (int)require_count("port", or_default(raw.port, "5004"), 65535);
     values.max_keys =
         (size_t)require_count("max-keys", or_default(raw.max_keys, "1000000"), 1000000000);

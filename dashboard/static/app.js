@@ -2,10 +2,15 @@
 // Lock names and labels are untrusted. They reach the page only as text nodes, never as HTML.
 import { chinese, t } from "./i18n.js";
 
-const PAGE_SIZE = 25, POLL_MS = 1000, TIMEOUT_MS = 60000, TOP_FINDINGS = 4;
+const PAGE_SIZE = 25, POLL_MS = 1000, TOP_FINDINGS = 4;
+// The list is stale when the dashboard has not replied for STALE_MS. A request outlasts the store's
+// own timeouts, so that the reply can name the cause.
+const STALE_MS = 5000, TIMEOUT_MS = { locks: 15000, doctor: 60000 };
 const SEVERITIES = ["fail", "warn", "info", "ok", "skipped"];
 const $ = id => document.getElementById(id);
 let offset = 0;
+let shown = null; // the reply that the list shows, with the time of its arrival
+let shownName = null; // the lock whose details are open
 
 /** Creates an element from "tag.class.class". */
 function el(selector, ...children) {
@@ -18,7 +23,7 @@ function el(selector, ...children) {
 
 /**
  * Updates the content of `parent` to match `children`. Only the nodes that differ are replaced, so
- * that focus and selected text survive a refresh.
+ * that selected text survives a refresh.
  */
 function patch(parent, ...children) {
   children.forEach((content, i) => {
@@ -31,11 +36,23 @@ function patch(parent, ...children) {
   while (parent.childNodes.length > children.length) parent.lastChild.remove();
 }
 
+/**
+ * Runs `update`, and keeps the focus on the same link or control, even if its row has moved. If that
+ * has disappeared, its section gets the focus.
+ */
+function keepFocus(update) {
+  const focused = document.activeElement, section = focused.closest("section");
+  update();
+  if (focused.isConnected) return;
+  const twin = [...section.querySelectorAll(focused.tagName)].find(node => node.href === focused.href);
+  (twin ?? section).focus({ preventScroll: true });
+}
+
 function duration(ms) {
   const s = Math.floor(ms / 1000), m = Math.floor(s / 60);
   if (ms < 0) return "–";
-  if (s < 60) return `${(ms / 1000).toFixed(1)}s`;
-  return m < 60 ? `${m}m ${s % 60}s` : `${Math.floor(m / 60)}h ${m % 60}m`;
+  if (s < 60) return t("%ss", (ms / 1000).toFixed(1));
+  return m < 60 ? t("%sm %ss", m, s % 60) : t("%sh %sm", Math.floor(m / 60), m % 60);
 }
 
 const badge = (kind, text = t(kind)) => el(`span.badge.${kind}`, text);
@@ -43,6 +60,15 @@ const empty = text => el("p.empty", t(text));
 const link = (text, query) =>
   Object.assign(el("a", text), { href: `#${new URLSearchParams(query)}` });
 const selectedName = () => new URLSearchParams(location.hash.slice(1)).get("lock");
+
+/**
+ * Shows a name from the API, where a backslash is doubled and an unprintable byte is escaped. Escapes
+ * and easily missed spaces are marked, so that they differ from the same text in another name.
+ */
+function lockName(escaped) {
+  const parts = escaped.split(/(\\\\|(?:\\x[0-9a-f]{2}|\\[nt])+|^ +| +$| {2,})/);
+  return el("bdi", ...parts.map((part, i) => i % 2 === 0 ? part : part === "\\\\" ? "\\" : el("mark", part)));
+}
 
 function table(headings, rows) {
   return el("table", el("thead", el("tr", ...headings.map(text => el("th", t(text))))),
@@ -73,15 +99,47 @@ const worstHolder = lock => lock.holders.find(h => h.state === lock.state) ?? lo
 function lockRow(lock) {
   const holder = worstHolder(lock);
   return [
-    el(lock.name === selectedName() ? "code.selected" : "code", link(lock.name, { lock: lock.name })),
+    el(lock.name === selectedName() ? "code.selected" : "code", link(lockName(lock.name), { lock: lock.name })),
     badge(lock.state), modeBadge(lock), ownerCell(holder, lock.n_holders - 1), holder.count,
     duration(holder.held_ms), leaseCell(holder),
     lock.n_waiters ? badge("warn", lock.n_waiters) : el("small", "–"),
   ];
 }
 
-function showList({ totals, locks, matched, truncated, may_miss_shards, n_unreadable, age_ms }) {
-  patch($("status"), badge("ok", t("Updated %s ago", duration(age_ms))));
+/** Returns whether the list may be empty although locks are held, as with a wrong prefix. */
+const isInDoubt = ({ totals, traces, pattern, truncated, n_unreadable }) =>
+  totals.locks === 0 && (traces !== "found" || pattern !== "*" || truncated || n_unreadable > 0);
+
+/** Shows the age of the list. A timer calls this too, because a request may never get a reply. */
+function showAge() {
+  if (!shown) return;
+  const silence = Date.now() - shown.received, age = duration(shown.age_ms + silence);
+  const isStale = shown.has_failed || silence > STALE_MS;
+  $("main").classList.toggle("stale", isStale);
+  $("stale").hidden = !isStale;
+  patch($("status"), isStale ? badge("fail", t("Stale: updated %s ago", age))
+    : isInDoubt(shown) ? badge("warn", t("No locks found %s ago", age))
+    : badge("ok", t("Updated %s ago", age)));
+}
+
+/** Describes a scan that has found no lock. */
+function emptyScan(list) {
+  const { store, prefix, pattern, traces } = list;
+  const where = Object.entries({ "Store": store, "Prefix": prefix, "Pattern": pattern })
+    .map(([name, value]) => el("li", t(name), " ", value ? el("code", value) : t("(none)")));
+  return el("div.empty",
+    el("h2", t(isInDoubt(list) ? "No locks were found here." : "No locks are held right now.")),
+    el("ul", ...where),
+    el(traces === "none" ? "p.warn" : "p", t({
+      found: "pawl has used this store with this prefix before.",
+      none: "pawl has left nothing in this store under this prefix. Check the address and the prefix.",
+      unknown: "The store cannot tell whether pawl has used it with this prefix.",
+    }[traces])),
+    pattern === "*" ? "" : el("p.warn", t("Locks that do not match the pattern are not shown.")));
+}
+
+function showList(list) {
+  const { totals, locks, matched, truncated, may_miss_shards, n_unreadable } = list;
   patch($("totals"), ...Object.entries({
     "Locks": totals.locks, "Holders": totals.holders, "Queued in store": totals.waiters,
     "Longest hold": totals.longest_hold_ms
@@ -92,12 +150,12 @@ function showList({ totals, locks, matched, truncated, may_miss_shards, n_unread
   const headings =
     ["Name", "State", "Mode", "Holder", "Holds", "Age", "Remaining lease", "Queued in store"];
   patch($("locks"), matched ? table(headings, locks.map(lockRow))
-    : empty(totals.locks || truncated || n_unreadable ? "No locks match."
-      : "No locks are held right now."));
+    : totals.locks ? empty("No locks match.") : emptyScan(list));
   $("range").textContent =
     matched ? t("%s–%s of %s", offset + 1, offset + locks.length, matched) : "";
-  $("previous").disabled = offset === 0;
-  $("next").disabled = offset + PAGE_SIZE >= matched;
+  // A button that is really disabled would lose the focus.
+  $("previous").ariaDisabled = offset === 0;
+  $("next").ariaDisabled = offset + PAGE_SIZE >= matched;
   $("truncated").hidden = !truncated;
   $("truncated").textContent = t(may_miss_shards
     ? "The list may be incomplete: the shards behind the proxy cannot all be scanned."
@@ -105,21 +163,38 @@ function showList({ totals, locks, matched, truncated, may_miss_shards, n_unread
   $("unreadable").hidden = !n_unreadable;
 }
 
-function showDetail(name, lock) {
-  const header = el("header", el("h2", el("code", name)), link(t("Close"), { lock: "" }));
+/** Lists the commands that break a lock, one for each holder. Holders without a token share one. */
+function breakAdvice({ holders }, variables) {
+  const commands = (field, advice, ...notes) => {
+    const distinct = [...new Map(holders.map(h => [h[field], h]))].filter(([command]) => command);
+    const items = distinct.map(([command, holder]) =>
+      el("li", distinct.length > 1 ? ownerCell(holder) : "", el("code", command)));
+    return items.length ? [el(`div.command.${field}`, el("p", t(advice)), ...notes, el("ul", ...items))] : [];
+  };
+  const setup = variables.includes("PAWL_URL")
+    ? "First export %s with the dashboard's values. PAWL_URL is the store's address with its password."
+    : "First export %s with the dashboard's values.";
+  return [
+    ...commands("break_command",
+      "If a holder is stuck and you cannot stop its process, run this on the dashboard's machine:",
+      variables.length ? el("p.setup.warn", t(setup, variables.join(", "))) : ""),
+    ...commands("break_code", "To break the lock from your application, call:"),
+  ];
+}
+
+function showDetail(name, { locks: [lock], break_variables }) {
+  const title = Object.assign(el("h2", el("code", lockName(name))), { id: "title" });
+  const header = el("header", title, link(t("Close"), { lock: "" }));
   if (!lock) return patch($("detail"), header, empty("The last scan did not find this lock."));
   const omitted = n => n > 0 ? [el("p", t("%s more are not shown.", n))] : [];
   const holders = lock.holders.map(h => [ownerCell(h), badge(h.state), h.count,
     duration(h.held_ms), el("code.token", h.token || "–"), leaseCell(h)]);
   const waiters = lock.waiters.map((w, i) =>
     [el("span", badge("more", i + 1), " ", ownerCell(w)), badge(w.mode), duration(w.waiting_ms)]);
-  const command = worstHolder(lock).break_command;
-  const advice = el("p.command",
-    el("small", t("If the holder is stuck and you cannot stop its process, run:")), el("code", command));
   patch($("detail"), header,
     table(["Holders", "State", "Holds", "Age", "Fencing token", "Remaining lease"], holders),
     ...omitted(lock.n_holders - holders.length),
-    ...(command ? [advice] : []),
+    ...breakAdvice(lock, break_variables),
     lock.n_waiters ? table(["Wait queue", "Mode", "Waiting"], waiters) : empty("Nobody is waiting."),
     ...omitted(lock.n_waiters - waiters.length));
 }
@@ -141,9 +216,12 @@ function showDoctor({ findings = [], message }) {
     message ? empty(message) : details);
 }
 
+/** The library's details exist only in English. */
+const errorDetail = text => Object.assign(el("code", text), { lang: "en" });
+
 function showDenial(detail, store) {
   patch($("status"), badge("warn", t("No permission")));
-  patch($("problem"), el("h2", t("The dashboard may not list the locks")), el("code", detail),
+  patch($("problem"), el("h2", t("The dashboard may not list the locks")), errorDetail(detail),
     el("p", t(/^(postgres|etcd|zookeeper|file)/.test(store)
       ? "Give the dashboard's user this permission in the store."
       : "Give the dashboard's user the ACL rule that pawl acl --operator prints.")));
@@ -154,9 +232,12 @@ function showProblem({ status, code, message, detail = "", store }) {
   patch($("status"), [401, 403].includes(status) ? "" : badge("fail", t("Offline")));
   if (status === 401) return patch($("problem"), el("h2", t("The token is wrong")));
   if (status === 403) return patch($("problem"), el("h2", t("Access is denied")), el("p", t(message)));
+  if (message === "The lock folder does not exist")
+    return patch($("problem"), el("h2", t(message)), el("code", store),
+      el("p", t("Check the address. If it is right, the first lock will create the folder.")));
   patch($("problem"),
     el("h2", t(status === 503 ? "Cannot read the store" : "Cannot reach the dashboard")),
-    el("p", t(message)), el("code", detail),
+    el("p", t(message)), errorDetail(detail),
     el("p", t("Locks may still be held. Retrying automatically.")));
 }
 
@@ -174,7 +255,7 @@ async function get(path, query) {
   try {
     const response = await fetch(`api/${path}?${new URLSearchParams(query)}`, {
       headers: sessionStorage.token ? { Authorization: `Bearer ${sessionStorage.token}` } : {},
-      signal: AbortSignal.timeout(TIMEOUT_MS),
+      signal: AbortSignal.timeout(TIMEOUT_MS[path]),
       redirect: "manual",
     });
     // A hosting application with cookie authentication redirects to its sign-in page. fetch()
@@ -182,33 +263,60 @@ async function get(path, query) {
     if (response.type === "opaqueredirect") return signIn();
     // The reply may not be JSON: an application that hosts the dashboard can send its own error
     // page, as when a session has expired.
-    const reply = await response.json().catch(() => ({}));
+    const reply = await response.json().catch(error => error instanceof SyntaxError ? {} : Promise.reject(error));
     if ([401, 403].includes(response.status))
       return { status: response.status, message: reply.message || "This user may not see the locks." };
     return reply.message || reply.locks || reply.findings ? reply
       : { message: t("Unexpected reply (HTTP %s). Reload the page.", response.status) };
   } catch (error) {
-    return { message: String(error) };
+    return { message: error.name === "TimeoutError" ? "The request has timed out." : "The connection has failed." };
   }
+}
+
+/** Shows the details of the selected lock. Moves the focus when they open or close. */
+function selectLock(name, detail) {
+  const previous = shownName, hadFocus = $("detail").contains(document.activeElement);
+  if (detail?.locks) keepFocus(() => showDetail(name, detail));
+  else if (name === previous) return; // keep the old details if only the request has failed
+  shownName = detail?.locks ? name : null;
+  $("detail").hidden = !shownName;
+  if (shownName && shownName !== previous) revealDetail();
+  if (!shownName && hadFocus) {
+    const row = [...$("locks").querySelectorAll("a")].find(a => a.href === link("", { lock: previous }).href);
+    (row ?? $("list")).focus();
+  }
+}
+
+function revealDetail() {
+  $("detail").focus({ preventScroll: true });
+  $("detail").scrollIntoView({ block: $("detail").offsetHeight > innerHeight ? "start" : "nearest" });
 }
 
 let latestRefresh = 0;
 
 async function refresh() {
   const id = ++latestRefresh, name = selectedName();
-  const query = { q: $("search").value.trim(), contended: Number($("contended").checked) };
+  const query = { q: $("search").value, contended: Number($("contended").checked) };
   const [list, detail] = await Promise.all([
-    get("locks", { ...query, offset, limit: PAGE_SIZE }), name && get("locks", { name })]);
+    get("locks", { ...query, offset, limit: PAGE_SIZE }).then(reply => ({ ...reply, received: Date.now() })),
+    name && get("locks", { name })]);
   if (id !== latestRefresh) return;
+  // Without a reply from the dashboard, the old list is the best that is known.
+  if (list.message && !list.status && shown) {
+    shown.has_failed = true;
+    selectLock(name, detail);
+    return showAge();
+  }
   $("store").textContent = list.store ?? "";
   $("login").hidden = ![401, 403].includes(list.status);
   $("problem").hidden = !list.message || (list.status === 401 && !sessionStorage.token);
   $("main").hidden = Boolean(list.message);
+  shown = list.message ? null : list;
   if (list.message) return showProblem(list);
   if (offset > 0 && offset >= list.matched) return goTo(list.matched - PAGE_SIZE);
-  showList(list);
-  $("detail").hidden = !detail?.locks;
-  if (detail?.locks) showDetail(name, detail.locks[0]);
+  showAge();
+  keepFocus(() => showList(list));
+  selectLock(name, detail);
 }
 
 function goTo(newOffset) {
@@ -224,20 +332,36 @@ async function poll(update) {
   }
 }
 
+function linkLanguage() {
+  $("language").href = `?lang=${chinese ? "en" : "zh"}${location.hash}`;
+}
+
 document.documentElement.lang = chinese ? "zh-CN" : "en";
 document.title = `pawl · ${t("Lock dashboard")}`;
 for (const node of document.querySelectorAll("[data-t]")) node.textContent = t(node.textContent);
 $("language").textContent = chinese ? "English" : "中文";
-$("language").href = chinese ? "?lang=en" : "?lang=zh";
+$("language").lang = chinese ? "en" : "zh-CN";
 $("search").placeholder = $("search").ariaLabel = t("Search by name, holder or host");
 $("search").oninput = $("contended").onchange = () => goTo(0);
 $("previous").onclick = () => goTo(offset - PAGE_SIZE);
-$("next").onclick = () => goTo(offset + PAGE_SIZE);
+$("next").onclick = () => $("next").ariaDisabled === "true" || goTo(offset + PAGE_SIZE);
 $("login").onsubmit = event => {
   event.preventDefault();
   sessionStorage.token = $("token").value.trim().replace(/^Bearer /, "");
   refresh();
 };
-window.onhashchange = () => refresh().then(() => $("detail").scrollIntoView({ block: "nearest" }));
+// A link to the lock that is already open does not change the address.
+$("main").onclick = event => {
+  if (event.target.closest("a")?.href === location.href) requestAnimationFrame(revealDetail);
+};
+window.onhashchange = () => {
+  linkLanguage();
+  refresh();
+};
+linkLanguage();
+setInterval(showAge, POLL_MS / 4);
 poll(refresh);
-poll(async () => showDoctor(await get("doctor")));
+poll(async () => {
+  const report = await get("doctor");
+  keepFocus(() => showDoctor(report));
+});

@@ -3,6 +3,7 @@
 import json
 import re
 import time
+import urllib.error
 import urllib.request
 
 import pytest
@@ -62,7 +63,11 @@ def view_dashboard(store, folder):
 
     def has_served_all():
         for path in ("api/locks", "api/doctor", "metrics"):
-            opener.open(f"http://127.0.0.1:{port}/{path}").close()
+            try:
+                opener.open(f"http://127.0.0.1:{port}/{path}").close()
+            except urllib.error.HTTPError as error:
+                if b"folder does not exist" not in error.read():
+                    raise
         return True
 
     command = [f"{BUILD}/bin/pawl-dashboard", "--port", port]

@@ -46,7 +46,7 @@ public static class PawlDashboardExtensions
         // Created on first use, so that a test host with a mocked ILockProvider needs no store.
         var api = new Lazy<DashboardApi>(() => new(
             provider is null ? services.GetRequiredService<ILockAdmin>() : services.GetRequiredKeyedService<ILockAdmin>(provider),
-            pattern, RequestLog.For(services)));
+            pattern, services.GetService<TimeProvider>() ?? TimeProvider.System, RequestLog.For(services)));
         var isDevelopment = services.GetRequiredService<IHostEnvironment>().IsDevelopment();
 
         var group = endpoints.MapGroup(path).ExcludeFromDescription().WithMetadata(new OwnMetadataStart());

@@ -3,6 +3,7 @@ using System.Text.Json.Nodes;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Time.Testing;
 
 /// <summary>Who can open the dashboard. tests/programs/dashboard checks what it shows.</summary>
 public sealed class DashboardTests
@@ -109,6 +110,53 @@ public sealed class DashboardTests
         await using var handle = await app.Locks.AcquireAsync(new("order:1", "cart:1"));
         var listed = JsonNode.Parse(await app.Client.GetStringAsync("/locks/api/locks"))!["locks"]!.AsArray();
         Assert.Equal("order:1", (string?)Assert.Single(listed)!["name"]);
+    }
+
+    [Fact]
+    public async Task ASlowScanDelaysNeitherTheChecksNorTheEndOfAnOutage()
+    {
+        var store = new SlowStore();
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(NewMemoryUrl()).AddSingleton<ILockAdmin>(store).AddSingleton<TimeProvider>(store.Clock),
+            host => host.MapPawlDashboard("/locks").AllowAnonymous());
+        Assert.Equal(1, await ReadsAfter(0, "locks"));
+        Assert.Equal(2, await ReadsAfter(16, "locks"));
+        Assert.Equal(2, await ReadsAfter(199, "locks")); // the pause is 20 times as long as a scan
+        store.IsDown = true;
+        Assert.Equal(3, await ReadsAfter(2, "locks"));
+        Assert.Equal(3, await ReadsAfter(59, "locks"));
+        Assert.Equal(4, await ReadsAfter(2, "locks"));
+        store.IsDown = false;
+        for (var reads = 5; reads <= 7; reads++)
+            Assert.Equal(reads, await ReadsAfter(61, "doctor"));
+
+        async Task<int> ReadsAfter(int seconds, string route)
+        {
+            store.Clock.Advance(TimeSpan.FromSeconds(seconds));
+            Assert.Equal(store.IsDown ? 503 : 200, (int)(await app.Client.GetAsync($"/locks/api/{route}")).StatusCode);
+            return store.Reads;
+        }
+    }
+
+    /// <summary>Each read takes 10 s on a fake clock. With a real store, the test would last ten minutes.</summary>
+    private sealed class SlowStore : ILockAdmin
+    {
+        public FakeTimeProvider Clock { get; } = new();
+        public bool IsDown { get; set; }
+        public int Reads { get; private set; }
+        public string Address => "memory://";
+
+        public Task<LockList> ListAsync(string pattern, LockListOptions? options, CancellationToken ct) => Read(new LockList([]));
+        public Task<StoreReport> DiagnoseAsync(DiagnoseOptions? options, CancellationToken ct) => Read(new StoreReport { Findings = [] });
+        public Task<LockInfo?> InspectAsync(string name, CancellationToken ct) => throw new NotSupportedException();
+        public Task<bool> ForceReleaseAsync(string name, ForceReleaseOptions? options, CancellationToken ct) => throw new NotSupportedException();
+
+        private Task<T> Read<T>(T result)
+        {
+            Reads++;
+            Clock.Advance(TimeSpan.FromSeconds(10));
+            return IsDown ? Task.FromException<T>(new LockStoreException("down")) : Task.FromResult(result);
+        }
     }
 
     private static ClaimsPrincipal User(string role) => new(new ClaimsIdentity([new(ClaimTypes.Role, role)], "test"));

@@ -15,7 +15,7 @@ if (settings.GetValue<int?>("NightlyJobs") is { } nightlyJobs)
     Shop.Run(builder, nightlyJobs);
     return;
 }
-builder.Services.AddKeyedPawl("second", settings.GetConnectionString("Redis"));
+builder.Services.AddKeyedPawl("second", settings.GetConnectionString("Redis"), options => options.Prefix = settings["Prefix"]);
 if (settings["Cron"] is { } cron)
 {
     builder.Services.AddSingleton<TimeProvider>(new ShiftedClock(settings.GetValue<double>("Skew")));
@@ -27,7 +27,7 @@ if (settings["Cron"] is { } cron)
 
 var app = builder.Build();
 app.UsePathBase("/shop").UseRouting();
-app.MapPawlDashboard("/locks", options => options.Provider = "second").AllowAnonymous();
+app.MapPawlDashboard("/locks", options => (options.Provider, options.Pattern) = ("second", settings["Pattern"] ?? "*")).AllowAnonymous();
 app.Run();
 
 /// <summary>The file "shift" moves the clocks of all instances by its number of seconds.</summary>

@@ -1,7 +1,6 @@
 """pawl-dashboard and MapPawlDashboard on real stores: the API, access control, and the page in Chromium."""
 
 import contextlib
-import http.client
 import json
 import os
 import re
@@ -12,106 +11,22 @@ import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import urlencode
 
 import pytest
+from dashboard_servers import PROGRAM, Dashboard, EmbeddedDashboard, job, on_both_servers, until
 
-import dotnet_sdk
 import sharding_proxy
 import stores
 from browser import chromium
-from cases import BUILD, await_true
+from cases import await_true
 from pawl_cli import environment, pawl
 from redis_format import shift_grant_time, write_lock_of_newer_format
-from stores.base import Member, free_port
+from stores.base import free_port
 from stores.redis import acl_words
 
-PROGRAM = f"{BUILD}/bin/pawl-dashboard"
 TOKEN = "0123456789abcdef"
 HOSTILE = "<img src=x onerror=alert(1)>\"'&#%s+订单"
-
-
-def until(condition):
-    deadline = time.monotonic() + 180  # a scan is followed by a pause 20 times as long
-    while not (value := condition()):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    return value
-
-
-class Dashboard(Member):
-    base = ""
-    break_command = "pawl break --token"
-
-    def __init__(self, folder, url, *options, interval="100ms", config=os.devnull):
-        self.port = free_port()
-        store = ["--url", url] if url else []
-        super().__init__(
-            [PROGRAM, *store, "--port", self.port, "--interval", interval, *options],
-            folder / "dashboard.log",
-            lambda: self.get("/"),
-            {"PAWL_URL": "", "PAWL_PREFIX": "", "PAWL_CONFIG": str(config)},
-        )
-
-    def __exit__(self, *_):
-        process = self.process
-        self.terminate()
-        assert process.returncode == 0, self.log.read_text()
-
-    def get(self, path, method="GET", **headers):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port)) as connection:
-            connection.request(method, self.base + path, headers=headers)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-
-    def api(self, path):
-        return json.loads(until(lambda: (r := self.get(f"/api/{path}"))[0] == 200 and r[1]))
-
-
-class EmbeddedDashboard(Dashboard):
-    """In an ASP.NET Core application, under a path base and with a keyed provider."""
-
-    base = "/shop/locks"
-    break_command = "ForceReleaseAsync("
-
-    def __init__(self, folder, url):
-        command, self.port = dotnet_sdk.host_command(), free_port()
-        command += [f"--ConnectionStrings:Redis={url}", f"--urls=http://127.0.0.1:{self.port}"]
-        log, env = folder / "application.log", dotnet_sdk.ENVIRONMENT
-        Member.__init__(self, command, log, lambda: self.get("/"), env, cwd=folder)
-
-
-on_both_servers = pytest.mark.parametrize(
-    "server", [Dashboard, pytest.param(EmbeddedDashboard, marks=pytest.mark.slow)]
-)
-
-
-@contextlib.contextmanager
-def job(url, name, label, *options):
-    """A process that waits for a lock and holds it. It prints a line when it gets the lock."""
-    with subprocess.Popen(
-        [
-            f"{BUILD}/bin/pawl",
-            "run",
-            "--url",
-            url,
-            "--wait",
-            "2m",
-            "--label",
-            label,
-            *options,
-            name,
-            "--",
-            "sh",
-            "-c",
-            "echo; exec cat",
-        ],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-    ) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
 
 
 def add_foreign_locks(redis, count):
@@ -346,15 +261,19 @@ def test_invalid_setting(option, message):
     assert done.returncode == 2 and message in done.stderr
 
 
+def stable(value, key=""):
+    """A reply without what differs between two scans, or between the two servers by design."""
+    if isinstance(value, dict):
+        return {name: stable(item, name) for name, item in value.items() if name != "break_code"}
+    if isinstance(value, list):
+        return list(map(stable, value))
+    if key == "break_command":
+        return re.sub(r"^\S*/bin/pawl ", "pawl ", value)
+    return type(value) if key.endswith("_ms") and key != "lease_ms" else value
+
+
 @pytest.mark.slow
 def test_both_servers_send_the_same_data(redis, tmp_path):
-    def stable(value, key=""):
-        if isinstance(value, dict):
-            return {name: stable(item, name) for name, item in value.items()}
-        if isinstance(value, list):
-            return list(map(stable, value))
-        return type(value) if key.endswith("_ms") or key == "break_command" else value
-
     def checks(board):
         return {(f["id"], *sorted(f)) for f in board.api("doctor")["findings"]}
 
@@ -371,15 +290,111 @@ def test_both_servers_send_the_same_data(redis, tmp_path):
         until(lambda: native.api("locks?contended=1")["matched"] == 1)
         for query in ("", "contended=1", "q=PERMIT", "name=doc", "offset=1&limit=2"):
             assert stable(embedded.api(f"locks?{query}")) == stable(native.api(f"locks?{query}"))
-        for path in ("/zh_CN.json", "/api/locks?limit=-1"):
+        invalid = ("limit=-1", "limit=%2B1", "limit=%201", "offset=1000000001", "contended=2")
+        for path in ("/zh_CN.json", *(f"/api/locks?{query}" for query in invalid)):
             assert json.loads(embedded.get(path)[1]) == json.loads(native.get(path)[1])
         assert checks(embedded) == checks(native)
+
+
+@pytest.mark.slow
+def test_both_servers_escape_sort_and_find_names_alike(redis, tmp_path):
+    ranges = (1, 0xD800), (0xE000, 0x10000), (0x1B000, 0x1E000), (0xDFF00, 0xE1100)
+    characters = "".join(chr(point) for span in ranges for point in range(*span))
+    names = [characters[at : at + 100].encode() for at in range(0, len(characters), 100)]
+    shown = {
+        b"DOMAIN\\user": r"DOMAIN\\user",
+        b"cut\xe8\xae": r"cut\xe8\xae",
+        b"cut\xff\xed\xa0\x80": r"cut\xff\xed\xa0\x80",
+        b"nul\0l": r"nul\x00l",
+        b"=-'\t\n": r"=-'\t\n",
+        b"=a": "=a",
+        "soft\u00ad\u2060".encode(): r"soft\xc2\xad\xe2\x81\xa0",
+        "tag\U000e0041".encode(): r"tag\xf3\xa0\x81\x81",
+        "Ärger ❤\ufe0f".encode(): "Ärger ❤\ufe0f",
+    }
+    with redis.client() as client:
+        for name in (
+            *names,
+            *shown,
+        ):  # another library's locks have no age, so only names sort them
+            client.command("HSET", name, "8743c9c0-0795-4907-87fd-6c719a6b4586:1", 1)
+            client.command("EXPIRE", name, 600)
+    with (
+        Dashboard(tmp_path, redis.url) as native,
+        EmbeddedDashboard(tmp_path, redis.url) as embedded,
+    ):
+
+        def locks(**query):
+            path = f"locks?limit=10000&{urlencode(query)}"
+            reply = stable(native.api(path))
+            assert stable(embedded.api(path)) == reply
+            return reply["locks"]
+
+        assert len(locks()) == len(names) + len(shown)
+        for name, text in shown.items():
+            [lock] = locks(name=text)
+            assert bool(lock["holders"][0]["break_command"]) == (b"\0" not in name)
+        for search in ("n\\u", "n\\\\u", "äRGER", "soft\u00ad", r"\XFF\xed", "'\t"):
+            assert len(locks(q=search)) == 1, search
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "address", ["file://{folder}/missing", "{redis}?password=wrong", "{closed}"]
+)
+def test_both_servers_report_the_same_error(redis, tmp_path, address):
+    redis("CONFIG", "SET", "requirepass", "right")
+    url = address.format(
+        folder=tmp_path, redis=redis.url, closed=f"redis://127.0.0.1:{free_port()}"
+    )
+    with Dashboard(tmp_path, url) as native, EmbeddedDashboard(tmp_path, url) as embedded:
+        first, second = (json.loads(board.get("/api/locks")[1]) for board in (native, embedded))
+        assert first.keys() == second.keys() and first["status"] == 503
+        assert all(first[key] == second[key] for key in ("status", "code", "message", "store"))
+
+
+def test_missing_folder_raises_no_alert(tmp_path):
+    with Dashboard(tmp_path, f"file://{tmp_path}/missing") as board:
+        assert board.get("/api/locks")[0] == 503
+        assert "\npawl_store_up 1\n" in board.get("/metrics")[1]
+
+
+@pytest.mark.slow
+def test_empty_list_says_whether_pawl_has_used_the_store(store, tmp_path):
+    def traces(prefix, pattern="*"):
+        with Dashboard(tmp_path, store.url, prefix=prefix, pattern=pattern) as board:
+            return board.api("locks")["traces"]
+
+    if store.url.startswith("postgresql"):
+        assert traces("") == "none"
+    pawl(store, "run", "--prefix", "shop:", "k", "--", "true", code=0)
+    if store.url.startswith("red"):
+        expected = ["found", "found", "found", "none"]
+    elif store.url.startswith(("file", "postgresql")):
+        expected = ["found", "unknown", "unknown", "unknown"]
+    else:
+        expected = ["unknown"] * 4
+    assert [traces(""), traces("shop:"), traces("shop:", "k"), traces("s*:")] == expected
+
+
+def test_search_for_traces_that_stops_early_proves_nothing(redis, tmp_path):
+    redis("EVAL", "for i = 1, 5000 do redis.call('SET', i, i) end", 0)
+    with Dashboard(tmp_path, redis.url, "--max-keys=1000", prefix="shop:") as board:
+        assert board.api("locks")["traces"] == "unknown"
+
+
+def test_one_lock_can_be_watched_without_permission_to_scan(redis, tmp_path):
+    redis("ACL", "SETUSER", "default", "-scan")
+    with Dashboard(tmp_path, redis.url, pattern="k") as board:
+        status, body = board.get("/api/locks")
+        assert (status, json.loads(body)["traces"]) == (200, "unknown")
 
 
 @pytest.mark.slow
 def test_embedded_dashboard_shares_its_scans_writes_nothing_and_hides_the_password(redis, tmp_path):
     redis("ACL", "SETUSER", "viewer", "on", ">hunter2", *acl_words("~*", "&*"), "+@all")
     url = redis.url.replace("://", "://viewer:hunter2@")
+    add_foreign_locks(redis, 1)  # an empty list takes a second scan
     redis("SAVE")  # sets the count of changes to 0
     with EmbeddedDashboard(tmp_path, url) as board, ThreadPoolExecutor(20) as pool:
         started = time.monotonic()
@@ -411,7 +426,7 @@ def test_page(redis, tmp_path, server):
         if token_options:
             shows("#login", "Access token")
             find("#token").send_keys(TOKEN + "\n")
-        shows("#locks", "No locks are held")
+        shows("#locks", "No locks")
         with job(redis.url, HOSTILE, "<img src=holder>"):
             shows("#locks", HOSTILE)
             with job(redis.url, HOSTILE, "<img src=waiter>"):
@@ -421,9 +436,10 @@ def test_page(redis, tmp_path, server):
                     "<img src=holder>",
                     "<img src=waiter>",
                     "healthy",
-                    board.break_command,
+                    "pawl break --token",
                 ):
                     shows("#detail", text)
+                assert ("ForceReleaseAsync(" in find("#detail").text) == (not token_options)
                 assert not driver.find_elements("tag name", "img")
         write_lock_of_newer_format(redis, "newer")
         shows("#unreadable", "not listed")
@@ -442,7 +458,7 @@ def test_page(redis, tmp_path, server):
         shows("#problem", "无法读取存储")
         assert not find("#locks").is_displayed()
         redis.start()
-        shows("#locks", "当前没有")
+        shows("#locks", "未发现锁")
 
 
 @pytest.mark.slow

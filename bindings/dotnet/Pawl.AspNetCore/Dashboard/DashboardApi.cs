@@ -1,7 +1,9 @@
-using System.Text.Encodings.Web;
+using System.Globalization;
+using System.Text;
 using System.Text.Json;
 using System.Text.Json.Nodes;
 using Microsoft.AspNetCore.Http;
+using Microsoft.AspNetCore.WebUtilities;
 using Microsoft.Extensions.Logging;
 
 namespace Pawl.AspNetCore;
@@ -10,9 +12,9 @@ namespace Pawl.AspNetCore;
 /// Serves the dashboard's JSON API, in the same format as the standalone dashboard (dashboard/api.c). The replies are
 /// built from JSON nodes, so the application's serializer options cannot change them.
 /// </summary>
-internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger logger)
+internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvider clock, ILogger logger)
 {
-    private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000;
+    private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000, MaxOffset = 1_000_000_000;
     private static readonly string[] Severities = ["ok", "info", "skipped", "warn", "fail"];
 
     // From the least to the most urgent. MinHold ranks lowest, because that holder has already released.
@@ -23,8 +25,13 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
         LockHolderState.Corrupt, LockHolderState.NoExpiry,
     ];
 
-    private readonly SharedScan<LockList> locks = new(() => admin.ListAsync(pattern, new() { MaxKeys = MaxKeys }), TimeSpan.FromSeconds(1));
-    private readonly SharedScan<StoreReport> report = new(() => admin.DiagnoseAsync(new() { ReadOnly = true }), TimeSpan.FromMinutes(1));
+    private readonly SharedScan<LockList> locks = new(
+        () => admin.ListAsync(pattern, new() { MaxKeys = MaxKeys, FindsTraces = true }), TimeSpan.FromSeconds(1), pausesAfterSlowRead: true, clock);
+
+    private readonly SharedScan<StoreReport> report = new(
+        () => admin.DiagnoseAsync(new() { ReadOnly = true }), TimeSpan.FromMinutes(1), pausesAfterSlowRead: false, clock);
+
+    private readonly BreakCommand command = new((admin as LockProvider)?.AddressForCommands, admin.Address, PrefixOf(admin));
 
     private string? loggedDenial;
 
@@ -33,7 +40,9 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
     public static Task SendProblemAsync(HttpContext http, int status, string message) =>
         SendAsync(http, status, new() { ["status"] = status, ["message"] = message });
 
-    public Task SendLocksAsync(HttpContext http) => ServeAsync(http, locks, all => PageJson(all, http.Request.Query));
+    public Task SendLocksAsync(HttpContext http) => ServeAsync(http, locks, all => all.Traces == StoreTraces.NoFolder
+        ? StoreProblem("PAWL_EADDRESS", "The lock folder does not exist", "")
+        : PageJson(all, http.Request.Query));
 
     public Task SendReportAsync(HttpContext http) => ServeAsync(http, report, result => new()
     {
@@ -43,47 +52,57 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
 
     private async Task ServeAsync<T>(HttpContext http, SharedScan<T> scan, Func<T, JsonObject> toJson)
     {
+        JsonObject reply;
         try
         {
-            await SendAsync(http, StatusCodes.Status200OK, toJson(await scan.GetAsync().WaitAsync(http.RequestAborted)));
+            reply = toJson(await scan.GetAsync().WaitAsync(http.RequestAborted));
         }
         catch (BadHttpRequestException error)
         {
-            await SendProblemAsync(http, error.StatusCode, error.Message);
+            reply = new() { ["status"] = error.StatusCode, ["message"] = Printable.Escape(error.Message) };
         }
         catch (PawlException error)
         {
-            const int Status = StatusCodes.Status503ServiceUnavailable;
+            var code = error.ResultName;
+            // Protected mode refuses every remote client, whichever permissions its user has.
+            if (code == "PAWL_ENOPERM" && error.Message.Contains("protected mode", StringComparison.Ordinal))
+                code = "PAWL_ECONNECT";
+            if (code == "PAWL_ENOPERM" && Interlocked.Exchange(ref loggedDenial, error.Message) is null)
+                logger.DashboardDenied(error.Message);
             // Separate the fixed error text, which the page can translate, from the variable detail after it.
             var parts = error.Message.Split(": ", 2);
-            var problem = new JsonObject
-            {
-                ["status"] = Status,
-                ["message"] = parts[0],
-                ["detail"] = parts.ElementAtOrDefault(1) ?? "",
-                ["store"] = admin.Address,
-            };
-            if (error is LockStoreException { LacksPermission: true })
-            {
-                problem["code"] = "PAWL_ENOPERM";
-                if (Interlocked.Exchange(ref loggedDenial, error.Message) is null)
-                    logger.DashboardDenied(error.Message);
-            }
-            await SendAsync(http, Status, problem);
+            reply = StoreProblem(code, parts[0], parts[^1]);
         }
+        await SendAsync(http, (int?)reply["status"] ?? StatusCodes.Status200OK, reply);
     }
+
+    private JsonObject StoreProblem(string? code, string message, string detail) => new()
+    {
+        ["status"] = StatusCodes.Status503ServiceUnavailable,
+        ["code"] = code,
+        ["message"] = message,
+        ["detail"] = detail,
+        ["store"] = admin.Address,
+    };
+
+    private static string PrefixOf(ILockAdmin admin) => admin is LockProvider { Prefix: { Length: > 0 } prefix }
+        ? prefix
+        : QueryHelpers.ParseQuery(admin.Address.Split('?', 2).ElementAtOrDefault(1)).GetValueOrDefault("prefix").ToString();
 
     private static Task SendAsync(HttpContext http, int status, JsonObject body) =>
         Results.Text(body.ToJsonString(), "application/json", statusCode: status).ExecuteAsync(http);
 
     private JsonObject PageJson(LockList all, IQueryCollection query)
     {
-        var (offset, limit) = (Count("offset", 0, int.MaxValue), Count("limit", DefaultPageSize, MaxPageSize));
-        var (minWaiters, search, exact) = (Count("contended", 0, 1), query["q"].ToString(), (string?)query["name"]);
+        var (offset, limit) = (Count("offset", 0, MaxOffset), Count("limit", DefaultPageSize, MaxPageSize));
+        var (minWaiters, exact) = (Count("contended", 0, 1), (string?)query["name"]);
+        var search = AsShown(Encoding.UTF8.GetBytes(query["q"].ToString()));
+        // The list is sorted by name, and orderby keeps that order among equals.
         var matches = (
             from info in all
-            where info.WaiterCount >= minWaiters && (exact is null || info.Name == exact)
-            where Matches(info.Name) || info.Holders.Any(holder => Matches(holder.Owner) || Matches(holder.Host))
+            where info.WaiterCount >= minWaiters && (exact is null || NameOf(info) == exact)
+            where search == "" || Matches(AsShown(info.NameBytes)) || Matches(NameOf(info))
+                || info.Holders.Any(holder => Matches(Printable.Escape(holder.Owner)) || Matches(Printable.Escape(holder.Host)))
             let worst = WorstHolder(info)
             let urgency = UrgencyOf(info, worst)
             orderby urgency descending, urgency == Urgency.Problem ? Rank(worst.State) : 0 descending, worst.HeldFor descending
@@ -91,6 +110,10 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
         return new()
         {
             ["store"] = admin.Address,
+            ["prefix"] = Printable.Escape(PrefixOf(admin)),
+            ["pattern"] = Printable.Escape(pattern),
+            ["traces"] = ToKebabCase(all.Traces),
+            ["break_variables"] = new JsonArray([.. command.Variables.Select(name => (JsonNode)name)]),
             ["age_ms"] = Ms(locks.Age),
             ["truncated"] = all.IsTruncated,
             ["may_miss_shards"] = all.MayMissShards,
@@ -100,10 +123,12 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
             ["locks"] = new JsonArray([.. matches.Skip(offset).Take(limit).Select(LockJson)]),
         };
 
+        static string AsShown(byte[] text) => Printable.EscapeName(text, doubleBackslashes: false);
+
         bool Matches(string text) => text.Contains(search, StringComparison.OrdinalIgnoreCase);
 
         int Count(string name, int fallback, int max) => !query.TryGetValue(name, out var text) ? fallback
-            : int.TryParse(text, out var count) && count >= 0 && count <= max ? count
+            : int.TryParse(text, NumberStyles.None, CultureInfo.InvariantCulture, out var count) && count <= max ? count
             : throw new BadHttpRequestException($"{name} is '{text}'; expected 0 to {max}");
     }
 
@@ -124,22 +149,22 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
     private static JsonObject TotalsJson(LockList all)
     {
         var ordinary = all.Where(info => !IsHealthyLeader(info.Holders[0])).ToList();
-        var holds = from info in ordinary from holder in info.Holders where !HasEnded(holder) select (info.Name, Ms: Ms(holder.HeldFor));
-        var longest = holds.Prepend((Name: "", Ms: 0L)).MaxBy(hold => hold.Ms);
+        var holds = from info in ordinary from holder in info.Holders where !HasEnded(holder) select (Info: (LockInfo?)info, Ms: Ms(holder.HeldFor));
+        var longest = holds.Prepend((Info: null, Ms: 0L)).MaxBy(hold => hold.Ms);
         return new()
         {
             ["locks"] = all.Count,
             ["holders"] = all.Sum(info => info.HolderCount - info.Holders.Count(HasEnded)),
             ["waiters"] = all.Sum(info => info.WaiterCount),
-            ["longest_hold_name"] = longest.Name,
+            ["longest_hold_name"] = longest.Info is null ? "" : NameOf(longest.Info),
             ["longest_hold_ms"] = longest.Ms,
             ["longest_wait_ms"] = ordinary.SelectMany(info => info.Waiters).Select(waiter => Ms(waiter.WaitingFor)).Prepend(0).Max(),
         };
     }
 
-    private static JsonObject LockJson(LockInfo info) => new()
+    private JsonObject LockJson(LockInfo info) => new()
     {
-        ["name"] = info.Name,
+        ["name"] = NameOf(info),
         ["state"] = ToKebabCase(WorstHolder(info).State),
         ["mode"] = ToKebabCase(info.Mode),
         ["limit"] = info.Limit ?? 0,
@@ -149,27 +174,26 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
         ["waiters"] = new JsonArray([.. info.Waiters.Select(WaiterJson)]),
     };
 
-    private static JsonObject HolderJson(LockInfo info, LockHolder holder) => new()
+    private JsonObject HolderJson(LockInfo info, LockHolder holder) => new()
     {
-        ["owner"] = holder.Owner,
-        ["host"] = holder.Host,
+        ["owner"] = Printable.Escape(holder.Owner),
+        ["host"] = Printable.Escape(holder.Host),
         ["pid"] = holder.ProcessId,
         ["state"] = ToKebabCase(holder.State),
         ["count"] = holder.HoldCount,
         ["token"] = holder.FencingToken,
         ["held_ms"] = Ms(holder.HeldFor),
         ["remaining_ms"] = Ms(holder.Remaining),
-        ["lease_ms"] = Ms(holder.Lease),
-        // The page shows how to force-release the lock. Give C# code, because the pawl command may not exist on this
-        // platform. Give nothing for another library's lock, which ILockAdmin does not remove.
-        ["break_command"] = info.IsForeign ? "" : "await lockAdmin.ForceReleaseAsync("
-            + $"\"{JavaScriptEncoder.UnsafeRelaxedJsonEscaping.Encode(info.Name)}\", new() {{ FencingToken = {holder.FencingToken} }});",
+        ["lease_ms"] = Ms(holder.Lease ?? TimeSpan.Zero),
+        ["break_command"] = command.ToShell(info, holder),
+        // The pawl command may not be installed beside the application, so the page shows C# code too.
+        ["break_code"] = BreakCommand.ToCode(info, holder),
     };
 
     private static JsonObject WaiterJson(LockWaiter waiter) => new()
     {
-        ["owner"] = waiter.Owner,
-        ["host"] = waiter.Host,
+        ["owner"] = Printable.Escape(waiter.Owner),
+        ["host"] = Printable.Escape(waiter.Host),
         ["pid"] = waiter.ProcessId,
         ["mode"] = ToKebabCase(waiter.Mode),
         ["waiting_ms"] = Ms(waiter.WaitingFor),
@@ -180,10 +204,10 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
         ["severity"] = Severities[(int)finding.Severity],
         ["id"] = finding.Id,
         ["server"] = finding.Server,
-        ["message"] = finding.Message,
+        ["message"] = Printable.Escape(finding.Message),
         ["fix"] = finding.Fix,
         ["format"] = finding.Format,
-        ["args"] = new JsonArray([.. finding.Arguments.Select(argument => (JsonNode)argument)]),
+        ["args"] = new JsonArray([.. finding.Arguments.Select(argument => (JsonNode)Printable.Escape(argument))]),
     };
 
     /// <summary>Returns the holder whose state most needs attention.</summary>
@@ -191,6 +215,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, ILogger log
 
     /// <summary>Returns a higher number for a more urgent state. An unknown state counts as the most urgent.</summary>
     private static int Rank(LockHolderState state) => Array.IndexOf(StatesByUrgency, state) is >= 0 and var rank ? rank : int.MaxValue;
+
+    private static string NameOf(LockInfo info) => Printable.EscapeName(info.NameBytes);
 
     private static long Ms(TimeSpan? duration) => (long)(duration?.TotalMilliseconds ?? -1);
 
