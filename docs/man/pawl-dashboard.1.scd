@@ -50,17 +50,19 @@ the dashboard reads, named with *--config*, may also set the options above.
 
 # JSON API
 
-*GET /api/locks* returns {store, age_ms, truncated, may_miss_shards,
-n_unreadable, totals, matched, locks}, in the order of the page. truncated means
+*GET /api/locks* returns {store, prefix, pattern, traces, break_variables, age_ms,
+truncated, may_miss_shards, n_unreadable, totals, matched, locks}, in the order of
+the page. If no lock was found, traces says whether pawl has left any data under
+the prefix: found, none or unknown. truncated means
 that locks may be missing, because of *--max-keys* or, with may_miss_shards,
 because of a sharding proxy. n_unreadable counts the locks that
 are left out because their format is unknown. Each lock has name, state, mode,
 limit, n_holders, n_waiters, and its first 100 holders and waiters. Their fields
 follow struct pawl_owner_info in pawl_admin.h. A holder also has state and
-break_command. Names are escaped as in *pawl-ls*(1). The parameters are:
+break_command, which needs the environment variables in break_variables. Names are escaped as in *pawl-ls*(1). The parameters are:
 
 *q*
-	Part of a name, holder or host. ASCII case is ignored.
+	Part of a name, holder or host. Case is ignored.
 
 *name*
 	One exact name, in its escaped form.
@@ -72,7 +74,8 @@ break_command. Names are escaped as in *pawl-ls*(1). The parameters are:
 	Paging. The limit is 100 by default and at most 10000.
 
 *GET /api/doctor* returns {worst, findings}. If the store cannot be read, both
-routes return status 503 with the reason, never an empty list.
+routes return status 503 with the reason, never an empty list. A missing lock
+folder is such an error for */api/locks*.
 
 # METRICS
 
