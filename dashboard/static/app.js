@@ -41,7 +41,7 @@ function patch(parent, ...children) {
  * has disappeared, its section gets the focus.
  */
 function keepFocus(update) {
-  const focused = document.activeElement, section = focused.closest("section");
+  const focused = document.activeElement, section = focused.closest("section, dl");
   update();
   if (focused.isConnected) return;
   const twin = [...section.querySelectorAll(focused.tagName)].find(node => node.href === focused.href);

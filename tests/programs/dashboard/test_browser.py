@@ -246,9 +246,12 @@ def test_focus_follows_the_details_and_survives_refreshes(
         acquire(redis.url, f"lock:{number:02}")
     with server(tmp_path, redis.url) as board:
         page.open(board)
-        link = until(lambda: page.driver.find_elements("link text", "lock:01"))[0]
-        page.run("arguments[0].focus()", link)
-        shift_grant_time(redis, "lock:26", -60000)  # the oldest lock comes first
+        page.run("arguments[0].focus()", until(lambda: page.find("#totals a"))[0])
+        shift_grant_time(redis, "lock:25", -600000)  # the oldest lock comes first
+        until(lambda: page.texts("#locks a")[0] == "lock:25")
+        assert page.focus() == "totals"  # its link now leads to another lock
+        page.run("arguments[0].focus()", page.driver.find_element("link text", "lock:01"))
+        shift_grant_time(redis, "lock:26", -1200000)
         until(lambda: page.texts("#locks a")[0] == "lock:26")
         assert page.focus() == "lock:01"
         page.driver.switch_to.active_element.send_keys("\n")
