@@ -27,6 +27,14 @@ const labels = [...document.querySelectorAll("[title], [role=img]:not([hidden])"
 return [document.title, document.body.innerText, ...labels.map(n => n.title || n.ariaLabel)].join();
 """
 
+# The page's timers fire only when expireTimers() is called, so a slow machine cannot time out.
+MANUAL_TIMERS = """
+const timers = new Set();
+window.setTimeout = callback => timers.add(callback) && callback;
+window.clearTimeout = callback => timers.delete(callback);
+window.expireTimers = () => timers.forEach(callback => callback());
+"""
+
 # Delays all orders but the first in the browser, until sendHeld() is called.
 HOLD_REQUESTS = """
 const send = fetch, released = new Promise(resolve => window.sendHeld = resolve);
@@ -92,7 +100,8 @@ class OrderPage:
 
     def open(self, port: int) -> None:
         self.driver.get(f"http://127.0.0.1:{port}/")
-        await_true(self.find("#duplicate").is_displayed, "the page is ready")
+        await_true(self.find("#duplicate").is_displayed, "the page is ready", HANG_TIMEOUT_S)
+        self.driver.execute_script(MANUAL_TIMERS)
 
     def find(self, selector: str) -> Any:
         return self.driver.find_element("css selector", selector)
@@ -120,6 +129,14 @@ class OrderPage:
 
     def card(self, name: str) -> Card:
         return Card(*self.driver.execute_script(READ_CARD, name))
+
+    def await_replies(self, name: str, counts: dict[str, int]) -> None:
+        await_true(
+            lambda: self.card(name).replies == counts, f"the replies {counts}", HANG_TIMEOUT_S
+        )
+
+    def expire_timeouts(self) -> None:
+        self.driver.execute_script("expireTimers()")
 
     def type(self, keys: str) -> None:
         actions = importlib.import_module("selenium.webdriver").ActionChains(self.driver)

@@ -11,7 +11,6 @@ import pytest
 from order_page import ALL_TEXT, LAYOUT_PROBLEMS, LOW_CONTRAST, OrderPage
 
 from browser import chromium
-from cases import await_true
 from orders_harness import Instance
 from stores.base import free_port
 from stores.redis import RedisServer
@@ -183,7 +182,7 @@ def test_outage_in_the_middle_of_a_run_is_named(
     page.hold_requests_after_the_first()
     page.press(panel, "one")
     created = page.say("Created", "已创建")
-    await_true(lambda: page.card(f"{panel}-locked").replies == {created: 1}, "the first order")
+    page.await_replies(f"{panel}-locked", {created: 1})
     redis.kill()
     page.send_held_requests()
     page.await_end()
@@ -204,7 +203,7 @@ def test_busy_and_missing_replies_are_named(
     page.open(service.port)
     page.press(panel, "one")
     busy = {page.say("Busy", "锁被占用"): requests - 1}
-    await_true(lambda: page.card(f"{panel}-locked").replies == busy, "all but the holder are busy")
+    page.await_replies(f"{panel}-locked", busy)
     service.kill()
     page.await_end()
     card = page.card(f"{panel}-locked")
@@ -227,8 +226,9 @@ def test_silent_service_times_out(page: OrderPage, start: Start) -> None:
     service = start("--demo")
     page.open(service.port)
     service.pause()
-    page.driver.execute_script("const real = setTimeout; setTimeout = f => real(f, 0)")
-    page.run("sale")
+    page.press("sale", "one")
+    page.expire_timeouts()
+    page.await_end()
     assert page.say("No reply", "无响应") in page.card("sale-locked").verdict
 
 
