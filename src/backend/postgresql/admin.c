@@ -111,7 +111,8 @@ static bool contains(const char *text, const char *part, size_t len)
 }
 
 /* Returns true, and the object's name, if an object of the schema is missing or a routine's body
- * differs from schema.sql. The session's last statement must have been diagnose.sql. */
+ * is neither that of schema.sql nor that of an earlier release. The session's last statement must
+ * have been diagnose.sql. */
 static bool find_defect(const struct session *s, char ret_name[OBJECT_NAME_SIZE])
 {
     const char *at = pawli_pg_schema_sql;
@@ -121,7 +122,8 @@ static bool find_defect(const struct session *s, char ret_name[OBJECT_NAME_SIZE]
         const char *name = strstr(at, "pawl."), *body = strstr(at, "$$");
 
         at = strstr(body + 2, "$$") + 2;
-        if (!contains(text_of(s, "routines"), body, (size_t)(at - body)))
+        if (!contains(text_of(s, "routines"), body, (size_t)(at - body)) &&
+            !contains(text_of(s, "earlier_routines"), name, strcspn(name, "(") + 1))
             (void)snprintf(ret_name, OBJECT_NAME_SIZE, "%.*s", (int)strcspn(name, "("), name);
     }
     return ret_name[0] != '\0';

@@ -7,12 +7,13 @@ import subprocess
 import time
 import types
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 from postgresql_helpers import SCRIPT, check, error_of, findings
 
 from cases import await_true
-from pawl_cli import DENIED, UNREACHABLE, environment, pawl, try_lock
+from pawl_cli import BUSY, DENIED, UNREACHABLE, environment, pawl, try_lock
 from stores.base import find_program, free_port
 
 
@@ -129,6 +130,25 @@ def test_errors_name_the_fixes_and_they_are_enough(server, actor, connect):
     ):
         assert error_of(cursor.execute, statement) == "42501"
         cursor.connection.rollback()
+
+
+def test_routines_of_an_earlier_release_work_and_are_no_damage(server, job):
+    has_new_routine = "SELECT to_regproc('pawl.has_room') IS NOT NULL"
+    server.sql(SCRIPT.read_text() + Path(__file__).with_name("earlier_routines.sql").read_text())
+    app = add_user(server, "app")
+    server.sql(try_lock(app, code=DENIED).err.split("run: ")[1].split(")")[0])
+    assert findings(app)["schema"]["severity"] == "ok"
+    pawl(app, "init", code=0)
+    assert server.sql(has_new_routine) == "f"
+
+    for _ in range(3):
+        job(app, "--limit", "4").token()
+    pawl(server, "init", code=0)
+    assert server.sql(has_new_routine) == "t"
+    job(app, "--limit", "4").token()
+    pawl(app, "run", "-n", "--limit", "4", "k", "--", "true", code=BUSY)
+    server.sql("DROP FUNCTION pawl.has_room")
+    assert findings(app)["schema"]["severity"] == "fail"
 
 
 def test_usage_of_the_schema_does_not_allow_locking(server):
