@@ -5,7 +5,7 @@ const PAGE_ZH = {
   "Updated %s ago": "%s前更新", "Offline": "离线",
   "Stale: updated %s ago": "数据已过时：%s前更新", "No locks found %s ago": "%s前未发现锁",
   "This list is out of date, because the dashboard or the store does not reply. Retrying automatically.": "监控面板或存储没有响应，以下列表已过时。正在自动重试。",
-  "%ss": "%s 秒", "%sm %ss": "%s 分 %s 秒", "%sh %sm": "%s 小时 %s 分",
+  "%ss": "%s秒", "%sm %ss": "%s分%s秒", "%sh %sm": "%s小时%s分",
   "Locks": "锁", "Holders": "持有者", "Queued in store": "存储中排队",
   "Longest hold": "最长持有", "Longest wait": "最长等待",
   "Search by name, holder or host": "搜索锁名、持有者或主机", "Only with waiters": "仅看有等待者的锁",
