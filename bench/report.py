@@ -78,6 +78,7 @@ GROUPS = {
     "overload": "Overload",
     "held": "Held",
 }
+FEATURES = "features"  # not in GROUPS, because most of its baselines are not peers
 OLDER = "older_pawl"  # the group for peers whose drivers the other runs lack
 LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
     "Grants/s": ["grants_s", "sales_s"],
@@ -256,6 +257,26 @@ def stores_table(stores: dict[str, list[Run]]) -> str:
     return captioned(comparison(workloads), *(run for runs in stores.values() for run in runs))
 
 
+def feature_ratio(candidates: dict[str, Samples]) -> str:
+    """Return pawl's rate as a multiple of the baseline's, with two significant digits."""
+    ratio = figure(candidates["pawl"], "grants_s") / figure(candidates["baseline"], "grants_s")
+    return f"{ratio:.{0 if ratio >= 10 else 1 if ratio >= 1 else 2}f}"
+
+
+def features_table(workloads: Workloads) -> str:
+    """Return a table with a row for each feature and size, and a column for each interface."""
+    ratios: dict[tuple[str, str], dict[str, str]] = {}
+    for title, candidates in workloads.items():
+        feature, size, interface = title.split("; ")
+        ratios.setdefault((feature, size), {})[interface] = feature_ratio(candidates)
+    interfaces = list(dict.fromkeys(name for row in ratios.values() for name in row))
+    rows = [
+        [", ".join(label).capitalize(), *(row.get(name, "") for name in interfaces)]
+        for label, row in ratios.items()
+    ]
+    return figures_table(["pawl ÷ baseline", *interfaces], rows)
+
+
 def prose_figures(runs: dict[str, Run]) -> dict[str, str]:
     """Return the figures that the sentences of the page quote."""
     stores = store_tables(runs["flash_sale"])
@@ -330,6 +351,7 @@ def sections(runs: dict[str, Run]) -> dict[str, str]:
         "topologies": topologies_table(runs["topologies"]),
         "ordered": stores_table(ordered),
         "redlock_and_files": stores_table({"Redlock": [runs["redlock"]], "files": [runs["files"]]}),
+        "features": captioned(features_table(runs[FEATURES]["workloads"]), runs[FEATURES]),
         "held": compared(runs["held"], title="Client + server CPU, ms"),
         **{group: compared(runs[group]) for group in ("web", "python", "postgresql", "redis")},
         **{group: tables(runs[group]) for group in ("instructions", "failover", "overload")},
@@ -448,7 +470,10 @@ def readme_chart(run):
 
 
 def main():
-    runs = {group: results.load(results.FOLDER / f"{group}.json") for group in (*GROUPS, OLDER)}
+    runs = {
+        group: results.load(results.FOLDER / f"{group}.json")
+        for group in (*GROUPS, OLDER, FEATURES)
+    }
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("groups", nargs="*", help=f"any of {', '.join(runs)}")
     groups = parser.parse_args().groups
