@@ -112,6 +112,9 @@ static void print_list(struct pawl_lock_list *list, bool strings)
             list->n_unreadable);
     if (list->truncated)
         print_error(_("the list may be incomplete: cannot scan each shard behind this proxy"));
+    if (list->traces == PAWL_TRACES_NO_FOLDER)
+        print_error(
+            _("the folder does not exist: the address is wrong, or no lock has used it yet"));
     if (list->n_locks > 1)
         qsort(list->locks, list->n_locks, sizeof *list->locks, compare_age);
     if (common_options.json) {
@@ -120,6 +123,8 @@ static void print_list(struct pawl_lock_list *list, bool strings)
         print_notice(strings || !store_is_redis()
                          ? _("no locks")
                          : _("no locks; add --strings to include SET NX locks"));
+        if (list->traces == PAWL_TRACES_NONE)
+            print_notice(_("pawl has left nothing here; check the address and the prefix"));
     } else {
         const void *mark = format_mark();
         bool has_waiters = false;
@@ -143,6 +148,7 @@ int command_ls(int argc, char **argv)
     struct pawl_client *client = NULL;
     struct pawl_lock_list *list = NULL;
     bool strings = false;
+    unsigned flags = 0;
     const struct option_spec specs[] = {
         { "strings", OPTION_FLAG, .variable = &strings },
         { 0 },
@@ -154,8 +160,11 @@ int command_ls(int argc, char **argv)
         exit_usage(_("expected at most one pattern; quote it, as in 'order:*'"));
     options_finish();
     client = client_open_or_exit();
-    rc = pawl_list(client, argc > optind ? argv[optind] : NULL, strings ? PAWL_LIST_AMBIGUOUS : 0u,
-                   0, &list);
+    /* On Redis, traces take a scan of all keys, which a lookup of one name must avoid. */
+    if (argc == optind || !store_is_redis())
+        flags = PAWL_LIST_TRACES;
+    rc = pawl_list(client, argc > optind ? argv[optind] : NULL,
+                   flags | (strings ? PAWL_LIST_AMBIGUOUS : 0u), 0, &list);
     if (rc == PAWL_OK)
         print_list(list, strings);
     else

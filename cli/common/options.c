@@ -488,20 +488,21 @@ static const char *append_option(const char *line, const char *name, const char 
 /* Returns the store's address for a suggested command. The redacted form leaves out a PostgreSQL
  * user without a password, because a typing error may have put the password there. A successful
  * login rules that out, and the command needs the user. */
-static const char *hint_url(bool has_logged_in)
+static const char *hint_url(void)
 {
     const char *url = common_options.url, *redacted = format_url(url);
     char *complete;
 
-    if (!has_logged_in || strncmp(redacted, "postgres", strlen("postgres")) != 0 ||
-        find_url_password() != NULL)
+    if (strncmp(redacted, "postgres", strlen("postgres")) != 0 || find_url_password() != NULL)
         return redacted;
     complete = format_text("%s", url);
     (void)pawl_url_redact(url, PAWL_REDACT_REMOVE, complete, strlen(complete) + 1);
     return complete;
 }
 
-const char *hint_options(bool has_logged_in)
+/* Returns the options, such as --url and --prefix, that a suggested pawl command needs to reach the
+ * same store. Each is preceded by a space. */
+static const char *hint_options(void)
 {
     const char *line = "";
 
@@ -511,8 +512,7 @@ const char *hint_options(bool has_logged_in)
         if (!was_given(s) || s->type != OPTION_STRING ||
             s->variable == &common_options.client.prefix)
             continue;
-        value = s->variable == &common_options.url ? hint_url(has_logged_in)
-                                                   : *(const char **)s->variable;
+        value = s->variable == &common_options.url ? hint_url() : *(const char **)s->variable;
         /* Omit a path in /proc/self/fd, which would not work in the suggested command's process. */
         if (strncmp(value, FD_PATH, strlen(FD_PATH)) != 0)
             line = append_option(line, s->name, value);
@@ -526,7 +526,7 @@ const char *hint_options(bool has_logged_in)
 
 const char *hint_command(const char *command, const char *name)
 {
-    return format_text("pawl %s%s%s %s", command, hint_options(true), name[0] == '-' ? " --" : "",
+    return format_text("pawl %s%s%s %s", command, hint_options(), name[0] == '-' ? " --" : "",
                        format_shell_word(name));
 }
 

@@ -81,9 +81,6 @@ bool store_is_redis(void);
 /* Returns the prefix of the options or of the store's address, or "". */
 const char *prefix_in_effect(void);
 
-/* Returns the options, such as --url and --prefix, that a suggested pawl command needs to reach the
- * same store. Each is preceded by a space. */
-const char *hint_options(bool has_logged_in);
 /* Returns "pawl COMMAND OPTIONS NAME", a shell command for a message to suggest. The options select
  * the same store. A password in the URL is redacted. Call it only after the store has replied. */
 const char *hint_command(const char *command, const char *name);

@@ -561,6 +561,6 @@ def test_acl_rejects_stores_other_than_redis():
 
 
 def test_other_stores_get_no_advice_for_redis(top):
-    assert pawl(f"file://{top}", "ls", code=0).err == "pawl: no locks\n"
+    assert pawl(f"file://{top}", "ls", code=0).err.startswith("pawl: no locks\n")
     [finding] = diagnose("file:///proc/locks/x", code=2)
     assert "folder" in finding["fix"], finding

@@ -46,6 +46,14 @@ def held(redis, key="k", *options):
         yield run
 
 
+def test_ls_says_when_it_may_be_looking_in_the_wrong_place(redis, tmp_path):
+    for options in ([], ["--json"]):
+        assert "does not exist" in pawl(f"file://{tmp_path}/missing", "ls", *options, code=0).err
+    pawl(redis, "run", "--prefix", "shop:", "k", "--", "true", code=0)
+    assert "left nothing" in pawl(redis, "ls", "--prefix", "shpo:", code=0).err
+    assert "left nothing" not in pawl(redis, "ls", "--prefix", "shop:", code=0).err
+
+
 def rows(redis, *args):
     done = pawl(redis, "ls", "--json", *args)
     assert done.code == 0, done
