@@ -1,4 +1,5 @@
 // usage: Bench web ADDRESS PORT. Serves the endpoints of OrdersController.cs. See ../web.py.
+//        Bench features ADDRESS DATABASE [HTTP_SIZE...]. Runs the commands of ../features.py.
 //        Bench redis|postgresql ADDRESS [REDIS_CLIENTS]. Reads commands and prints one line of numbers for each. See ../bindings.py.
 //   waits                                        threads that 10,000 pending waits add
 //   run LIBRARY CALLERS LOCKS WORK_MS SECONDS    grants, grants within SECONDS, seconds, longest wait in ms, bytes allocated
@@ -13,6 +14,11 @@ using Pawl;
 if (args is ["web", var redis, var port])
 {
     OrdersController.Serve(redis, port);
+    return;
+}
+if (args is ["features", var store, var database, .. var httpSizes])
+{
+    await new Features(store, database).ServeAsync([.. httpSizes.Select(int.Parse)]);
     return;
 }
 var libraries = args switch
