@@ -260,15 +260,20 @@ bool tree_is_stopped(pid_t pid)
 
 pid_t tree_find_stopped(pid_t root)
 {
-    size_t n = 0;
-    struct process p, *all = tree_list(root, 0, &n);
-    pid_t found = all != NULL && process_read(root, &p) == 0 && is_stopped_or_traced(&p) ? root : 0;
+    static struct process *all;
+    static size_t n_all;
+    struct process p;
 
-    for (size_t i = 0; i < n && found == 0; i++)
+    if (all == NULL)
+        all = list_all(&n_all);
+    if (all == NULL)
+        return 0;
+    if (process_read(root, &p) == 0 && is_stopped_or_traced(&p))
+        return root;
+    for (size_t i = 0, n = gather_descendants(all, n_all, 0, root, 0); i < n; i++)
         if (is_stopped_or_traced(&all[i]))
-            found = all[i].pid;
-    free(all);
-    return found;
+            return all[i].pid;
+    return 0;
 }
 
 pid_t tree_find_shell(void)

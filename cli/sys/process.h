@@ -43,7 +43,8 @@ struct process *tree_list(pid_t root, unsigned long long since, size_t *ret_n);
 /* Returns the job-control shell that can resume the caller's process group, or 0. */
 pid_t tree_find_shell(void);
 bool tree_is_stopped(pid_t pid);
-/* Returns a stopped process among @root and its descendants, or 0. */
+/* Returns a stopped process among @root and its descendants, or 0. Only the first call lists the
+ * machine's processes, because a report on one lock can ask about a hundred holders. */
 pid_t tree_find_stopped(pid_t root);
 
 /* The processes that work for a process that is not the caller's child. The caller cannot adopt

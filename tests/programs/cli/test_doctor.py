@@ -409,6 +409,18 @@ def test_dead_and_stopped_holders_are_reported():
             assert found[0]["severity"] == "warn" and f"kill -CONT {job}" in found[0]["fix"], found
 
 
+def test_show_names_the_stopped_job_of_each_holder(redis, tmp_path):
+    def stopping_reader(name):
+        script = f"echo $$ >{tmp_path / name}; kill -STOP $$"
+        return started(redis, "run", "--shared", "k", "--", "sh", "-c", script)
+
+    with stopping_reader("first"), stopping_reader("second"):
+        jobs = [int(await_text(str(tmp_path / name))) for name in ("first", "second")]
+        await_true(lambda: {state_of(job) for job in jobs} == {"T"}, "stopped")
+        shown = pawl(redis, "show", "k").out
+    assert [shown.count(f"(process {job} is stopped)") for job in jobs] == [1, 1]
+
+
 def test_detects_a_deadlock(redis):
     # Each owner holds one lock and waits for the other.
     owners = ["1" * 32, "2" * 32]
