@@ -97,8 +97,6 @@ public class LockAttribute : Attribute, IActionModelConvention
             // applied and which takes precedence.
             return;
         }
-        if (others.Count == 0)
-            action.Filters.Add(new NameActionFilter(endpointLock.Parameters));
         var next = others.Find(other => IsAcquiredBefore(other.Lock.Settings));
         action.Filters.Insert(next is null ? action.Filters.Count : action.Filters.IndexOf(next), new LockActionFilter(endpointLock));
     }

@@ -136,6 +136,17 @@ public sealed class NameTests
         Assert.Equal(500, (await app.PostAsync("/action-filter?sku=tea%20")).Status);
     }
 
+    [Theory, InlineData("/counted"), InlineData("/counted-handler")]
+    public async Task WithoutAFilterTheNameIsComputedOnce(string path)
+    {
+        await using var app = await WebApp.StartAsync(
+            services => services.AddPawl(NewMemoryUrl(), options => options.WaitTimeout = Long)
+                .Configure<MvcOptions>(options => options.Filters.Remove(options.Filters.OfType<Work>().Single())),
+            host => host.MapPost("counted-handler", (HttpContext http) => http.GetLock().Name).WithLock(new CountedLockAttribute()),
+            typeof(NamesController));
+        Assert.Equal((200, "call:1"), await app.PostAsync(path));
+    }
+
     [Fact]
     public async Task TheRawTextOfABoundValueStopsTheHost()
     {
@@ -221,8 +232,15 @@ public sealed class TrimAttribute : ActionFilterAttribute
         context.ActionArguments["sku"] = ((string)context.ActionArguments["sku"]!).Trim();
 }
 
+/// <summary>Gives a new name each time that it is asked within a request, so a second call fails the request.</summary>
+public sealed class CountedLockAttribute() : LockAttribute(
+    call => $"call:{call.HttpContext.Items["calls"] = (call.HttpContext.Items["calls"] as int? ?? 0) + 1}");
+
 public class NamesController(Work work) : ControllerBase
 {
+    [HttpPost("counted"), CountedLock]
+    public string Counted() => HttpContext.GetLock().Name;
+
     [HttpPost("day"), Lock("{day}")]
     public string Day(DayOfWeek? day = DayOfWeek.Monday) => HttpContext.GetLock().Name;
 

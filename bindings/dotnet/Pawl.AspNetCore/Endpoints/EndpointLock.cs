@@ -25,6 +25,7 @@ internal sealed class EndpointLock
     public EndpointLock(LockAttribute settings, MethodInfo method, string? displayName)
     {
         (this.settings, this.displayName, Parameters) = (settings, displayName, method.GetParameters());
+        TokenParameters = Array.FindAll(Parameters, parameter => parameter.ParameterType == typeof(CancellationToken));
         try
         {
             templates = [.. settings.Names.Select(name => new NameTemplate(name, Parameters))];
@@ -44,6 +45,9 @@ internal sealed class EndpointLock
     public LockAttribute Settings => settings;
 
     public ParameterInfo[] Parameters { get; }
+
+    /// <summary>The parameters that receive the token which a loss of the lock cancels.</summary>
+    public ParameterInfo[] TokenParameters { get; }
 
     /// <summary>The HTTP headers that the name templates refer to with <c>{@header:NAME}</c>.</summary>
     public IEnumerable<string> HeaderKeys => templates.SelectMany(template => template.HeaderKeys);
@@ -67,30 +71,56 @@ internal sealed class EndpointLock
 
     /// <summary>Acquires the lock, and runs the application's filters and the endpoint.</summary>
     /// <param name="call">The request, and the bound arguments in the order of the parameters.</param>
-    /// <param name="invoke">
-    /// Runs the application's filters and the endpoint. It must give the endpoint the token that it receives, which a
-    /// loss of the lock cancels.
-    /// </param>
-    /// <returns>
-    /// Null if the filters and the endpoint ran. If the lock was not acquired, the error reply, which the caller must
-    /// use as the endpoint's result.
-    /// </returns>
-    public async Task<LockProblem?> RunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
+    /// <param name="next">Runs the application's filters and the endpoint.</param>
+    /// <returns>The result of <paramref name="next"/>, or the error reply if the lock was not acquired.</returns>
+    public async ValueTask<object?> RunAsync(EndpointFilterInvocationContext call, EndpointFilterDelegate next)
     {
+        var http = call.HttpContext;
+        var locks = RequestLockSet.Of(http);
         // An outer filter may be retrying the endpoint, so forget the error reply of the previous attempt.
-        RequestLockSet.Of(call.HttpContext).Refusal = null;
-        var started = false;
+        locks.Refusal = null;
+        var outer = locks.Enclosing;
+        EnclosingLocks? chain = null;
         try
         {
-            return await AcquireAndRunAsync(call, stop =>
+            var provider = GetProvider(http.RequestServices);
+            var names = FormatNames(call);
+            locks.Enclosing = chain = new(outer, this, names, call, next);
+            if (names.Length == 0)
             {
-                started = true;
-                return invoke(stop);
-            });
+                if (chain is { IsComplete: true, HasName: false })
+                    return Refuse(call, new InvalidLockNameException($"{string.Join(" or ", templates.Select(each => each.Collection))} is required."));
+                return await chain.RunAsync(http.RequestAborted);
+            }
+            var request = CreateRequest(names, TraceId(http), minHold);
+            if (locks.FindPermit(provider, request) is { } permit)
+                return await locks.RunAsync(permit, LockScope.Request, chain, isNew: false);
+
+            // If the endpoint has more locks to acquire, add the minimum hold time only once it has them all. Otherwise,
+            // if a later lock were busy, the endpoint would not run, but this lock would stay taken and reject the
+            // client's retry.
+            var defersMinHold = minHold is not null && !chain.IsComplete;
+            var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
+            if (minHold is not null)
+                locks.IgnoreDisconnect(settings.Scope);
+            // TryAcquireAsync avoids the cost of throwing for each busy request, but needs an explicit timeout. The
+            // default timeout of a decorator or mock is unknown, so those get AcquireAsync.
+            var handle = provider is LockProvider own
+                ? await own.TryAcquireAsync(initial, GetTimeout(request) ?? own.WaitTimeout, http.RequestAborted)
+                : await provider.AcquireAsync(initial, GetTimeout(request), http.RequestAborted);
+            if (handle is null)
+                return Refuse(call, LockBusyException.For(request));
+            if (defersMinHold)
+                chain.OnComplete = MinHoldAdder(provider, request, handle);
+            return await locks.RunAsync(new(provider, request, handle), settings.Scope, chain, isNew: true);
         }
-        catch (PawlException error) when (!started && error is not LockLostException && LockProblem.From(error) is not null)
+        catch (PawlException error) when (chain is not { HasStarted: true } && error is not LockLostException && LockProblem.From(error) is not null)
         {
-            return Refuse(call.HttpContext, error);
+            return Refuse(call, error);
+        }
+        finally
+        {
+            locks.Enclosing = outer;
         }
     }
 
@@ -113,62 +143,24 @@ internal sealed class EndpointLock
         };
     }
 
-    private async Task<LockProblem?> AcquireAndRunAsync(EndpointFilterInvocationContext call, Func<CancellationToken, Task> invoke)
-    {
-        var http = call.HttpContext;
-        var (locks, provider) = (RequestLockSet.Of(http), GetProvider(http.RequestServices));
-        var names = FormatNames(call);
-        var chain = new EnclosingLocks(http, this, names);
-        if (names.Length == 0)
-        {
-            if (chain is { IsComplete: true, HasName: false })
-                return Refuse(http, new InvalidLockNameException($"{string.Join(" or ", templates.Select(each => each.Collection))} is required."));
-            await chain.RunAsync(invoke, http.RequestAborted);
-            return null;
-        }
-        var request = CreateRequest(names, TraceId(http), minHold);
-        if (locks.FindPermit(provider, request) is { } permit)
-        {
-            await locks.RunAsync(permit, LockScope.Request, stop => chain.RunAsync(invoke, stop));
-            return null;
-        }
-
-        // If the endpoint has more locks to acquire, add the minimum hold time only once it has them all. Otherwise, if
-        // a later lock were busy, the endpoint would not run, but this lock would stay taken and reject the client's
-        // retry.
-        var defersMinHold = minHold is not null && !chain.IsComplete;
-        var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
-        if (minHold is not null)
-            locks.IgnoreDisconnect(settings.Scope);
-        // TryAcquireAsync avoids the cost of throwing for each busy request, but needs an explicit timeout. The default
-        // timeout of a decorator or mock is unknown, so those get AcquireAsync.
-        var handle = provider is LockProvider own
-            ? await own.TryAcquireAsync(initial, GetTimeout(request) ?? own.WaitTimeout, http.RequestAborted)
-            : await provider.AcquireAsync(initial, GetTimeout(request), http.RequestAborted);
-        if (handle is null)
-            return Refuse(http, LockBusyException.For(request));
-        if (defersMinHold)
-            chain.OnComplete = () => AddMinHoldAsync(provider, request, handle);
-        await locks.AddAndRunAsync(new(provider, request, handle), settings.Scope, stop => chain.RunAsync(invoke, stop));
-        return null;
-    }
-
-    private LockProblem Refuse(HttpContext http, PawlException reason)
+    private LockProblem Refuse(EndpointFilterInvocationContext call, PawlException reason)
     {
         (reason as LockBusyException)?.MinHold = minHold;
-        return RequestLockSet.Of(http).Refusal = LockProblem.Refusal(reason);
+        var problem = RequestLockSet.Of(call.HttpContext).Refusal = LockProblem.Refusal(reason);
+        (call as ActionCall)?.Context.Result = problem;
+        return problem;
     }
 
     /// <summary>
-    /// Adds the minimum hold time to a lock that is already held, by re-entering it with that option and releasing the
-    /// re-entry. The time applies to the whole lock, and counts from its original grant.
+    /// Returns a function that adds the minimum hold time to a held lock, by re-entering it with that option and
+    /// releasing the re-entry. The time applies to the whole lock, and counts from its original grant.
     /// </summary>
-    private async Task AddMinHoldAsync(ILockProvider provider, LockRequest request, ILockHandle handle)
+    private static Func<Task> MinHoldAdder(ILockProvider provider, LockRequest request, ILockHandle handle) => async () =>
     {
         handle.ThrowIfLost();
         var reentry = await provider.AcquireAsync(request with { Owner = handle.Owner }, TimeSpan.Zero);
         await reentry.DisposeAsync();
-    }
+    };
 
     private void CheckSettings(MethodInfo method)
     {
@@ -198,9 +190,9 @@ internal sealed class EndpointLock
     /// re-enters, so the request would be rejected as a duplicate of itself.
     /// </remarks>
     private TimeSpan? GetTimeout(LockRequest request) =>
-        timeout == TimeSpan.Zero && ReentryFrame.OfCaller().Any(frame => frame.HasNameOf(request))
-            ? ReentryFrame.ShortestReentrantTimeout
-            : timeout;
+        timeout == TimeSpan.Zero && CallerHolds(request) ? ReentryFrame.ShortestReentrantTimeout : timeout;
+
+    private static bool CallerHolds(LockRequest request) => ReentryFrame.OfCaller().Any(frame => frame.HasNameOf(request));
 
     /// <summary>Computes the lock names for one request.</summary>
     /// <exception cref="InvalidLockNameException">
@@ -211,14 +203,12 @@ internal sealed class EndpointLock
         // Switch to the invariant culture, so that requests in different languages get the same lock name. The culture
         // cannot be passed as an argument, because the ToString of an application's type takes none.
         var culture = CultureInfo.CurrentCulture;
+        if (culture == CultureInfo.InvariantCulture)
+            return FormatInCurrentCulture(call);
         CultureInfo.CurrentCulture = CultureInfo.InvariantCulture;
         try
         {
-            if (settings.GetName is null)
-                return FormatTemplates(call);
-            return settings.GetName(call) is { Length: > 0 } name
-                ? [name]
-                : throw new InvalidLockNameException("A value that identifies the resource is required.");
+            return FormatInCurrentCulture(call);
         }
         finally
         {
@@ -226,8 +216,16 @@ internal sealed class EndpointLock
         }
     }
 
-    private string[] FormatTemplates(EndpointFilterInvocationContext call)
+    private string[] FormatInCurrentCulture(EndpointFilterInvocationContext call)
     {
+        if (settings.GetName is not null)
+        {
+            return settings.GetName(call) is { Length: > 0 } computed
+                ? [computed]
+                : throw new InvalidLockNameException("A value that identifies the resource is required.");
+        }
+        if (templates is [{ HasCollection: false } only])
+            return [only.Join(call, element: null)];
         var names = new HashSet<string>();
         foreach (var template in templates)
         {

@@ -1,4 +1,3 @@
-using System.Reflection;
 using System.Runtime.ExceptionServices;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc.Filters;
@@ -19,47 +18,52 @@ internal sealed class LockActionFilter(EndpointLock endpointLock) : IAsyncAction
 
     public EndpointLock Lock => endpointLock;
 
-    public static EndpointFilterInvocationContext CallOf(ActionExecutingContext context, ParameterInfo[] parameters)
-    {
-        var arguments = Array.ConvertAll(parameters, parameter =>
-            context.ActionArguments.TryGetValue(parameter.Name!, out var value) ? value
-            : parameter.HasDefaultValue ? parameter.DefaultValue : null);
-        return new DefaultEndpointFilterInvocationContext(context.HttpContext, arguments);
-    }
-
-    public async Task OnActionExecutionAsync(ActionExecutingContext context, ActionExecutionDelegate next)
-    {
-        var refusal = await endpointLock.RunAsync(CallOf(context, Lock.Parameters), async stop =>
-        {
-            foreach (var parameter in Lock.Parameters)
-            {
-                if (parameter.ParameterType == typeof(CancellationToken))
-                    context.ActionArguments[parameter.Name!] = stop;
-            }
-            if (await next() is { Exception: { } error, ExceptionHandled: false })
-                ExceptionDispatchInfo.Throw(error);
-        });
-        if (refusal is not null)
-            context.Result = refusal;
-    }
+    public Task OnActionExecutionAsync(ActionExecutingContext context, ActionExecutionDelegate next) =>
+        endpointLock.RunAsync(new ActionCall(context, endpointLock, next), ActionCall.RunNextAsync).AsTask();
 }
 
-/// <summary>
-/// Fails the request if a filter has changed an argument that is part of a lock name, because the action would then run
-/// under the wrong lock.
-/// </summary>
-internal sealed class NameActionFilter(ParameterInfo[] parameters) : IActionFilter, IOrderedFilter
+/// <summary>Presents a controller action's call in the form that endpoint filters use.</summary>
+internal sealed class ActionCall : EndpointFilterInvocationContext
 {
-    public int Order => int.MaxValue;
+    private readonly EndpointLock endpointLock;
+    private readonly ActionExecutionDelegate? next;
+    private readonly object?[] arguments;
 
-    public void OnActionExecuting(ActionExecutingContext context) => EnclosingLocks.CheckNames(LockActionFilter.CallOf(context, parameters));
+    /// <summary>Copies the action's current arguments.</summary>
+    public ActionCall(ActionExecutingContext context, EndpointLock endpointLock, ActionExecutionDelegate? next = null)
+    {
+        (Context, this.endpointLock, this.next) = (context, endpointLock, next);
+        arguments = new object?[endpointLock.Parameters.Length];
+        foreach (var parameter in endpointLock.Parameters)
+        {
+            arguments[parameter.Position] = context.ActionArguments.TryGetValue(parameter.Name!, out var value) ? value
+                : parameter.HasDefaultValue ? parameter.DefaultValue : null;
+        }
+    }
 
-    public void OnActionExecuted(ActionExecutedContext context) { }
+    public ActionExecutingContext Context { get; }
+
+    public override HttpContext HttpContext => Context.HttpContext;
+
+    public override IList<object?> Arguments => arguments;
+
+    public override T GetArgument<T>(int index) => (T)arguments[index]!;
+
+    /// <summary>Runs the remaining action filters and the action, and throws their unhandled exception.</summary>
+    public static async ValueTask<object?> RunNextAsync(EndpointFilterInvocationContext invocation)
+    {
+        var call = (ActionCall)invocation;
+        foreach (var parameter in call.endpointLock.TokenParameters)
+            call.Context.ActionArguments[parameter.Name!] = call.arguments[parameter.Position];
+        if (await call.next!() is { Exception: { } error, ExceptionHandled: false })
+            ExceptionDispatchInfo.Throw(error);
+        return null;
+    }
 }
 
 /// <summary>
 /// The innermost filter of every action and Razor page. It throws if a lock is lost, so that the application's filters
-/// around it see an exception and do not commit.
+/// around it see an exception and do not commit. It also throws if a filter has changed the name of a lock.
 /// </summary>
 internal sealed class LossActionFilter : IActionFilter, IPageFilter, IFilterProvider
 {
@@ -72,7 +76,13 @@ internal sealed class LossActionFilter : IActionFilter, IPageFilter, IFilterProv
     public void OnProvidersExecuted(FilterProviderContext context) =>
         context.Results.Add(new(new(this, FilterScope.Last), this) { IsReusable = true });
 
-    public void OnActionExecuting(ActionExecutingContext context) => LocksOf(context)?.BeginEndpoint();
+    public void OnActionExecuting(ActionExecutingContext context)
+    {
+        var locks = LocksOf(context);
+        if (locks?.Enclosing is { } enclosing && FindLockAroundOtherFilter(context.Filters) is { } endpointLock)
+            enclosing.CheckNames(new ActionCall(context, endpointLock));
+        locks?.BeginEndpoint();
+    }
 
     public void OnActionExecuted(ActionExecutedContext context) =>
         LocksOf(context)?.EndEndpoint(context.ExceptionHandled ? null : context.Exception);
@@ -85,4 +95,18 @@ internal sealed class LossActionFilter : IActionFilter, IPageFilter, IFilterProv
         LocksOf(context)?.EndEndpoint(context.ExceptionHandled ? null : context.Exception);
 
     private static RequestLockSet? LocksOf(FilterContext context) => context.HttpContext.Features.Get<RequestLockSet>();
+
+    /// <summary>
+    /// Returns a lock that precedes a filter of the application. If there is none, nothing can have changed the arguments
+    /// since the acquire.
+    /// </summary>
+    private static EndpointLock? FindLockAroundOtherFilter(IList<IFilterMetadata> filters)
+    {
+        for (var i = 1; i < filters.Count; i++)
+        {
+            if (filters[i - 1] is LockActionFilter outer && filters[i] is not (LockActionFilter or LossActionFilter))
+                return outer.Lock;
+        }
+        return null;
+    }
 }

@@ -30,25 +30,13 @@ internal sealed class LockEndpointFilter(EndpointBuilder endpoint, LockAttribute
         RejectConnectionEndpoint(); // A route group calls Apply before the endpoint has its metadata.
         var endpointLock = Lock = new(settings, handler.MethodInfo, endpoint.DisplayName);
         LockApiDescription.AddReplies(endpoint.Metadata);
-        var parameters = handler.MethodInfo.GetParameters();
-        var tokens = Array.FindAll(parameters, parameter => parameter.ParameterType == typeof(CancellationToken));
         var bindsArguments = !endpoint.Metadata.OfType<ControllerActionDescriptor>().Any()
-            && parameters.Any(parameter => parameter.ParameterType != typeof(HttpContext));
-        return async call =>
-        {
-            // Skip the lock if an argument could not be bound. ASP.NET Core then runs the filters with default values,
-            // but not the handler. A name made of those values, such as id 0, would lock an unrelated resource.
-            if (bindsArguments && call.HttpContext.Response.StatusCode == StatusCodes.Status400BadRequest)
-                return await next(call);
-            object? result = null;
-            var refusal = await endpointLock.RunAsync(call, async stop =>
-            {
-                foreach (var parameter in tokens)
-                    call.Arguments[parameter.Position] = stop;
-                result = await next(call);
-            });
-            return refusal ?? result;
-        };
+            && endpointLock.Parameters.Any(parameter => parameter.ParameterType != typeof(HttpContext));
+        // Skip the lock if an argument could not be bound. ASP.NET Core then runs the filters with default values, but
+        // not the handler. A name made of those values, such as id 0, would lock an unrelated resource.
+        return call => bindsArguments && call.HttpContext.Response.StatusCode == StatusCodes.Status400BadRequest
+            ? next(call)
+            : endpointLock.RunAsync(call, next);
     }
 
     /// <summary>Throws if the endpoint belongs to a SignalR hub, Blazor Server or another connection handler.</summary>

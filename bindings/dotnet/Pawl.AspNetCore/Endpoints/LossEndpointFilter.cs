@@ -78,10 +78,12 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
         // LossActionFilter already checks actions for a lost lock.
         if (endpoint.FilterFactories.Count == 1)
             return next;
+        var mayChangeNames = endpoint.FilterFactories.Any(factory => factory.Target is not (LockEndpointFilter or LossEndpointFilter));
         return async call =>
         {
-            EnclosingLocks.CheckNames(call);
             var locks = call.HttpContext.Features.Get<RequestLockSet>();
+            if (mayChangeNames)
+                locks?.Enclosing?.CheckNames(call);
             locks?.BeginEndpoint();
             object? result;
             try

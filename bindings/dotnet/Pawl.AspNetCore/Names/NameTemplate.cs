@@ -58,7 +58,8 @@ internal sealed partial class NameTemplate
     public IEnumerable<string> Format(EndpointFilterInvocationContext call) =>
         elements?.Invoke(call).Select(element => Join(call, element)) ?? [Join(call, element: null)];
 
-    private string Join(EndpointFilterInvocationContext call, string? element)
+    /// <summary>Returns the name for one element of the collection. Pass null if the template has no collection.</summary>
+    public string Join(EndpointFilterInvocationContext call, string? element)
     {
         var name = "";
         foreach (var part in parts)

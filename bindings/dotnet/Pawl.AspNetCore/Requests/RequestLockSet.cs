@@ -1,4 +1,5 @@
 using System.Net.WebSockets;
+using System.Runtime.ExceptionServices;
 using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
 using Microsoft.Extensions.DependencyInjection;
@@ -68,6 +69,9 @@ internal sealed class RequestLockSet : LockSet
     /// sends it even if an application filter has replaced the result.
     /// </summary>
     public LockProblem? Refusal { get; set; }
+
+    /// <summary>The innermost [Lock] or WithLock lock whose filter is running, if any.</summary>
+    public EnclosingLocks? Enclosing { get; set; }
 
     protected override LockSet Request => this;
 
@@ -166,63 +170,57 @@ internal sealed class RequestLockSet : LockSet
             : null;
 
     /// <summary>
-    /// Takes ownership of the lock that was just acquired for an endpoint, and runs the application's filters and the
-    /// endpoint under it.
+    /// Runs the application's filters and the endpoint under a lock, and throws if a lock was lost in the meantime.
     /// </summary>
-    public async Task AddAndRunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
+    /// <param name="held">The endpoint's lock.</param>
+    /// <param name="scope">With <see cref="LockScope.Action"/>, this method releases the lock afterwards.</param>
+    /// <param name="chain">Runs the filters and the endpoint.</param>
+    /// <param name="isNew">True if the lock was just acquired, so that this set takes ownership of it.</param>
+    public async ValueTask<object?> RunAsync(KeptLock held, LockScope scope, EnclosingLocks chain, bool isNew)
     {
-        held.Frame?.LockSet = this;
-        if (scope == LockScope.Action)
-        {
-            await RunAsync(held, scope, invoke);
-            return;
-        }
-        // Middleware may have started a task that runs in parallel with the endpoint. Once the lock is in this set,
-        // that task could re-enter it. So the endpoint takes the only re-entry slot first, and the task has to wait.
-        var frame = held.IsReentrant ? held.Frame!.BeginFirstReentry() : null;
+        ReentryFrame? frame = null;
+        if (isNew)
+            held.Frame?.LockSet = this;
         try
         {
-            await AddAsync(held);
-            RefuseWebSocket(held.Request);
-            await RunAsync(held, scope, invoke);
-        }
-        finally
-        {
-            frame?.End();
-        }
-    }
-
-    /// <summary>
-    /// Runs the application's filters and the endpoint, and throws if a lock was lost in the meantime. With
-    /// <see cref="LockScope.Action"/>, it also releases the lock afterwards.
-    /// </summary>
-    public async Task RunAsync(KeptLock held, LockScope scope, Func<CancellationToken, Task> invoke)
-    {
-        var watch = AddWatch(held, scope);
-        watch.SurroundsEndpoint = true;
-        runningLockFilters++;
-        try
-        {
-            await invoke(LinkRequestAborted(watch));
-        }
-        catch (Exception error)
-        {
-            await LeaveFiltersAsync(error);
-            throw;
-        }
-        await LeaveFiltersAsync(error: null);
-
-        async ValueTask LeaveFiltersAsync(Exception? error)
-        {
+            if (isNew && scope == LockScope.Request)
+            {
+                // Middleware may have started a task that runs in parallel with the endpoint. Once the lock is in this
+                // set, that task could re-enter it. So the endpoint takes the only re-entry slot first, and the task has
+                // to wait.
+                frame = held.IsReentrant ? held.Frame!.BeginFirstReentry() : null;
+                await AddAsync(held);
+                RefuseWebSocket(held.Request);
+            }
+            var watch = AddWatch(held, scope);
+            watch.SurroundsEndpoint = true;
+            runningLockFilters++;
+            object? result = null;
+            Exception? failure = null;
+            try
+            {
+                result = await chain.RunAsync(LinkRequestAborted(watch));
+            }
+            catch (Exception error)
+            {
+                failure = error;
+            }
             (watch.SurroundsEndpoint, inEndpoint) = (false, false);
             runningLockFilters--;
             // Check for a loss again after the application's filters. That is too late for a commit in a filter, but
             // the exception can still prevent a commit in middleware.
-            var loss = scope == LockScope.Action ? EndWatch(watch, error) : TakeLoss(error);
+            var loss = scope == LockScope.Action ? EndWatch(watch, failure) : TakeLoss(failure);
             if (scope == LockScope.Action)
                 await held.Handle.DisposeAsync();
             if (loss is not null)
                 throw loss;
+            if (failure is not null)
+                ExceptionDispatchInfo.Throw(failure);
+            return result;
+        }
+        finally
+        {
+            frame?.End();
         }
     }
 
@@ -408,7 +406,7 @@ internal sealed class RequestLockSet : LockSet
     {
         lock (StateLock)
         {
-            if (HasEnded)
+            if (HasEnded || !MayBeWebSocket(http.Request))
                 return;
             // UseWebSockets may not have run yet: a SignalR hub calls it inside its own pipeline. In that case, guard the
             // server's feature through which it will accept the socket. Do not install RefusedWebSocket early, because
@@ -421,6 +419,10 @@ internal sealed class RequestLockSet : LockSet
                 http.Features.Set<IHttpExtendedConnectFeature>(new GuardedConnect(this, request, connect));
         }
     }
+
+    // A WebSocket starts with an Upgrade header, or from HTTP/2 on with CONNECT. This test is much faster than looking
+    // for the features, which most requests lack.
+    private static bool MayBeWebSocket(HttpRequest request) => request.Headers.Upgrade.Count > 0 || HttpMethods.IsConnect(request.Method);
 
     private static InvalidOperationException CreateWebSocketException(LockRequest request) => new(
         $"Lock '{Printable.Escape(request.ToString())}' lasts for the whole request, so it would last as long as the WebSocket. Set"
