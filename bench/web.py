@@ -90,11 +90,13 @@ class Application(Member):
 
 def compare(application, title, args):
     """Print and return a table, and print the ratio of each rate to the peer's."""
-    samples = {row: [] for row in ACTIONS}
-    for action in ACTIONS.values():
+    prefix = "minimal/" if args.minimal else ""
+    actions = {row: prefix + action for row, action in ACTIONS.items()}
+    samples = {row: [] for row in actions}
+    for action in actions.values():
         application.sample(action, *WORKLOADS[title], JIT_WARMUP_S)
     for _ in range(args.rounds):
-        for row, action in ACTIONS.items():
+        for row, action in actions.items():
             samples[row].append(application.sample(action, *WORKLOADS[title], args.seconds))
     print(table(title, samples))
     for row, own in samples.items():
@@ -108,7 +110,9 @@ def main():
     parser.add_argument("--seconds", type=int, default=2, help="length of one measurement")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--no-build", action="store_true", help="use the existing .NET driver")
-    parser.add_argument("--save", action="store_true", help="write results/web.json")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--minimal", action="store_true", help="measure WithLock in a minimal API")
+    mode.add_argument("--save", action="store_true", help="write results/web.json")
     args = parser.parse_args()
     if not args.no_build:
         dotnet_sdk.build("bench/dotnet/Bench.csproj")

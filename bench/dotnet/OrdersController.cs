@@ -2,13 +2,14 @@ using Medallion.Threading;
 using Medallion.Threading.Redis;
 using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Mvc;
+using Microsoft.AspNetCore.Routing;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Logging;
 using Pawl;
 using Pawl.AspNetCore;
 using StackExchange.Redis;
 
-/// <summary>The same action under different locks.</summary>
+/// <summary>The same action under different locks, in a controller and as a minimal API.</summary>
 [ApiController, Route("[action]/{workMs}/{id}")]
 public sealed class OrdersController(ILockProvider pawl, IDistributedLockProvider peer) : ControllerBase
 {
@@ -24,6 +25,7 @@ public sealed class OrdersController(ILockProvider pawl, IDistributedLockProvide
             new RedisDistributedSynchronizationProvider(ConnectionMultiplexer.Connect(redis).GetDatabase()));
         var app = builder.Build();
         app.MapControllers();
+        MapMinimalApi(app.MapGroup("minimal"));
         app.Run($"http://127.0.0.1:{port}");
     }
 
@@ -49,5 +51,27 @@ public sealed class OrdersController(ILockProvider pawl, IDistributedLockProvide
     {
         await Task.Delay(workMs);
         return Ok(new { id, status = "created" });
+    }
+
+    static void MapMinimalApi(RouteGroupBuilder routes)
+    {
+        routes.MapGet("RequestScope/{workMs}/{id}", Submit).WithLock("order:{id}");
+        routes.MapGet("ActionScope/{workMs}/{id}", Submit).WithLock(new LockAttribute("order:{id}") { Scope = LockScope.Action });
+        routes.MapGet("Acquire/{workMs}/{id}", async (string id, int workMs, ILockProvider locks, CancellationToken aborted) =>
+        {
+            await using var handle = await locks.AcquireAsync($"order:{id}", Timeout, aborted);
+            return await Submit(id, workMs);
+        });
+        routes.MapGet("DistributedLock/{workMs}/{id}", async (string id, int workMs, IDistributedLockProvider locks, CancellationToken aborted) =>
+        {
+            await using var handle = await locks.AcquireLockAsync($"order:{id}", Timeout, aborted);
+            return await Submit(id, workMs);
+        });
+
+        static async Task<object> Submit(string id, int workMs)
+        {
+            await Task.Delay(workMs);
+            return new { id, status = "created" };
+        }
     }
 }
