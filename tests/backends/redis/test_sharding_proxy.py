@@ -64,6 +64,14 @@ def test_waiter_polls_once_the_server_has_missed_its_subscription(proxy, actor, 
     holder.await_waiters(1, "a")
     assert holder.release("h") == waiter.got("w").result == OK
     await_log("does not see this client's subscription")
+
+    def delay_release(words, reply):
+        """A lock that is deleted but still in the ledger would look evicted to the next poll."""
+        result = reply(words)
+        time.sleep(0.3 if words[0] == b"HDEL" else 0)
+        return result
+
+    proxy.intercept = delay_release
     assert_served_in_order(holder, waiter)
 
 

@@ -100,7 +100,7 @@ static void send_call(struct pawli_pipeline *pipeline, struct pawli_pipeline_cal
     int64_t sent_ns = pawli_boot_ns();
     int rc;
 
-    call->n_extra_commands = 0;
+    call->two_commands = false;
     call->batch_size = batch_size;
     call->sent_ns = sent_ns;
     rc = conn->state == PAWLI_CONN_READY ? call->encode(call, &conn->out) : PAWL_ECONNECT;
@@ -115,7 +115,7 @@ static void send_call(struct pawli_pipeline *pipeline, struct pawli_pipeline_cal
         call->batch_size = batch_size;
         call->sent_ns = sent_ns;
         call->end_offset = conn->n_written + pawli_buf_len(&conn->out);
-        call->effect_offset = call->n_extra_commands > 0 ? start_offset + 1 : call->end_offset;
+        call->effect_offset = call->two_commands ? start_offset + 1 : call->end_offset;
         pawli_list_append(&pipeline->in_flight, &call->link);
         pipeline->n_in_flight++;
     }
@@ -297,9 +297,9 @@ static int on_reply(struct pawli_conn *conn, const redisReply *reply)
     if (pipeline->n_in_flight == 0)
         return pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
     call = call_of(pipeline->in_flight.next);
-    if (call->n_extra_commands > 0) {
-        call->extra_replies[--call->n_extra_commands] =
-            reply->type == REDIS_REPLY_INTEGER ? reply->integer : -1;
+    if (call->two_commands) {
+        call->two_commands = false;
+        call->first_reply = reply->type == REDIS_REPLY_INTEGER ? reply->integer : -1;
         return 0;
     }
     batch_size = call->batch_size;

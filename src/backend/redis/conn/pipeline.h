@@ -58,11 +58,11 @@ struct pawli_pipeline_call {
     uint64_t end_offset; /* position in the connection's output after the command's last byte */
     int error;
     bool withdrawable;
-    /* encode() sets this if it has written up to two extra commands, such as ASKING, before the
-     * main one. Their replies do not go to on_reply. They are stored in extra_replies, the last one
-     * first, as -1 if they are not integers. */
-    unsigned n_extra_commands;
-    int64_t extra_replies[2];
+    /* encode() sets this if it has written an extra command, such as ASKING, before the main one.
+     * The extra command's reply does not go to on_reply. It is stored in first_reply, as -1 if it
+     * is not an integer. */
+    bool two_commands;
+    int64_t first_reply;
     /* The server can execute a part of this call only once the connection has written this many
      * bytes. If the connection fails earlier, the call is known to have had no effect. */
     uint64_t effect_offset;
