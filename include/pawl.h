@@ -510,6 +510,19 @@ int pawl_client_dispatch(struct pawl_client *client, int64_t wait_ms);
  */
 int pawl_client_wake(struct pawl_client *client);
 
+/**
+ * Collect the next asynchronous calls, to send them to the store together, like TCP_CORK.
+ *
+ * Use it around a burst of calls, which then cost less in both the client and the store. The calls
+ * start when the client is uncorked, and at the latest after a few milliseconds. Renewals are never
+ * held back.
+ *
+ * @param corked Nonzero to cork the client, 0 to uncork it. The calls do not nest.
+ * @return PAWL_OK, or an error.
+ * @note Thread-safe. It may be called from a callback.
+ */
+int pawl_client_cork(struct pawl_client *client, int corked);
+
 /* ==== Owner ====
  *
  * An owner is the identity that holds a lock. Create one per request and pass it down the call

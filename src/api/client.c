@@ -16,8 +16,12 @@
 #include "engine/client.h"
 #include "engine/context.h"
 #include "engine/operation.h"
+#include "net/loop.h"
 #include "platform/platform.h"
 #include "runtime/stats.h"
+
+/* The longest time for which pawl_client_cork() holds a request back. */
+#define CORK_MS 2
 
 int pawl_url_redact(const char *url, unsigned flags, char *buf, size_t size)
 {
@@ -146,6 +150,15 @@ int pawl_client_dispatch(struct pawl_client *client, int64_t wait_ms)
         return pawli_fail(PAWL_ERANGE, "timeout of %lld ms: must be 0 to %lld ms, or unlimited",
                           (long long)wait_ms, (long long)PAWL_WAIT_MAX_MS);
     return pawli_completions_dispatch(client, wait_ms);
+}
+
+int pawl_client_cork(struct pawl_client *client, int corked)
+{
+    int rc = pawli_client_check(client);
+
+    if (rc == 0)
+        pawli_loop_cork(client->loop, corked ? pawli_after_ns(CORK_MS) : 0);
+    return rc;
 }
 
 int pawl_client_wake(struct pawl_client *client)

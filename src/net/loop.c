@@ -13,6 +13,15 @@
 #include "util/timers.h"
 
 #define TASKS_PER_POLL 512
+/* This many tasks wake even a corked loop, so that the store works on them while more are posted.
+ */
+#define CORKED_TASKS_MAX 32
+
+/* See pawli_loop_collect_tasks(). All zero if tasks are due at once. */
+struct collection {
+    size_t n_tasks;
+    int64_t until_ns;
+};
 
 struct pawli_loop {
     struct pawli_poller poller;
@@ -27,8 +36,12 @@ struct pawli_loop {
     void *flush_arg;
     void (*on_post)(void *arg);
     void *on_post_arg;
-    struct pawli_mutex mutex; /* guards the members below */
+    struct collection next_collection; /* what the running flush callback has asked for */
+    struct pawli_mutex mutex;          /* guards the members below */
     struct pawli_list tasks;
+    size_t n_posted; /* since the tasks last ran */
+    struct collection collection;
+    int64_t corked_until_ns;
     bool asleep;         /* the loop is blocked in poll, so a new task must signal `wakeup` */
     bool wake_requested; /* pawli_loop_wake() was called in this iteration */
     bool wake_signaled;  /* `wakeup` is already readable, and needs no second signal */
@@ -171,14 +184,47 @@ static void wake_locked(struct pawli_loop *loop)
     pawli_wakeup_signal(loop->wakeup);
 }
 
+/* Returns until when posted tasks need not wake the loop. */
+static int64_t collect_until_ns_locked(const struct pawli_loop *loop)
+{
+    return MAX(loop->n_posted < loop->collection.n_tasks ? loop->collection.until_ns : 0,
+               loop->n_posted < CORKED_TASKS_MAX ? loop->corked_until_ns : 0);
+}
+
+static bool has_due_tasks_locked(const struct pawli_loop *loop)
+{
+    int64_t until_ns = collect_until_ns_locked(loop);
+
+    return !pawli_list_empty(&loop->tasks) && (until_ns == 0 || pawli_boot_ns() >= until_ns);
+}
+
+/* Unlocks the mutex, and has a thread run the loop if tasks are due. */
+static void unlock_and_announce(struct pawli_loop *loop)
+{
+    bool is_due = has_due_tasks_locked(loop);
+
+    if (is_due)
+        wake_locked(loop);
+    pawli_mutex_unlock(&loop->mutex);
+    if (is_due && loop->on_post != NULL)
+        loop->on_post(loop->on_post_arg);
+}
+
 void pawli_loop_post(struct pawli_loop *loop, struct pawli_task *task)
 {
     pawli_mutex_lock(&loop->mutex);
     pawli_list_append(&loop->tasks, &task->link);
-    wake_locked(loop);
-    pawli_mutex_unlock(&loop->mutex);
-    if (loop->on_post != NULL)
-        loop->on_post(loop->on_post_arg);
+    loop->n_posted++;
+    unlock_and_announce(loop);
+}
+
+void pawli_loop_cork(struct pawli_loop *loop, int64_t until_ns)
+{
+    pawli_mutex_lock(&loop->mutex);
+    loop->corked_until_ns = until_ns;
+    if (until_ns != 0)
+        wake_locked(loop); /* so that it sleeps no longer than until_ns */
+    unlock_and_announce(loop);
 }
 
 void pawli_loop_cancel(struct pawli_loop *loop, struct pawli_task *task)
@@ -206,6 +252,22 @@ bool pawli_loop_has_tasks(struct pawli_loop *loop)
     return has;
 }
 
+bool pawli_loop_has_due_tasks(struct pawli_loop *loop)
+{
+    bool has;
+
+    pawli_mutex_lock(&loop->mutex);
+    has = has_due_tasks_locked(loop);
+    pawli_mutex_unlock(&loop->mutex);
+    return has;
+}
+
+void pawli_loop_collect_tasks(struct pawli_loop *loop, size_t n_tasks, int64_t until_ns)
+{
+    if (pawli_boot_ns() < until_ns)
+        loop->next_collection = (struct collection){ n_tasks, until_ns };
+}
+
 void pawli_loop_on_flush(struct pawli_loop *loop, void (*flush)(void *arg), void *arg)
 {
     loop->flush = flush;
@@ -218,18 +280,29 @@ void pawli_loop_on_post(struct pawli_loop *loop, void (*posted)(void *arg), void
     loop->on_post_arg = arg;
 }
 
-static bool prepare_to_block(struct pawli_loop *loop)
+/* Returns until when the loop may sleep, at most @until_ns, or 0 if it must not. */
+static int64_t prepare_to_block(struct pawli_loop *loop, int64_t until_ns)
 {
+    int64_t now_ns = pawli_boot_ns(), collect_ns;
+
     pawli_mutex_lock(&loop->mutex);
-    loop->asleep = pawli_list_empty(&loop->tasks) && !loop->wake_requested;
+    collect_ns = collect_until_ns_locked(loop);
+    if (collect_ns > now_ns || !pawli_list_empty(&loop->tasks))
+        until_ns = MIN(until_ns, collect_ns);
+    loop->asleep = until_ns > now_ns && !loop->wake_requested;
+    until_ns = loop->asleep ? until_ns : 0;
     pawli_mutex_unlock(&loop->mutex);
-    return loop->asleep;
+    return until_ns;
 }
 
 static void flush(struct pawli_loop *loop)
 {
+    loop->next_collection = (struct collection){ 0 };
     if (loop->flush != NULL)
         loop->flush(loop->flush_arg);
+    pawli_mutex_lock(&loop->mutex);
+    loop->collection = loop->next_collection;
+    pawli_mutex_unlock(&loop->mutex);
 }
 
 /* Handles sockets and timers in the middle of a long burst of tasks. Without this, the burst would
@@ -251,6 +324,7 @@ static void run_tasks(struct pawli_loop *loop)
     loop->asleep = false;
     loop->wake_requested = false;
     pawli_list_splice(&tasks, &loop->tasks);
+    loop->n_posted = 0;
     pawli_mutex_unlock(&loop->mutex);
     for (size_t count = 1; (node = pawli_list_pop(&tasks)) != NULL; count++) {
         struct pawli_task *task = PAWLI_CONTAINER(node, struct pawli_task, link);
@@ -271,12 +345,10 @@ void pawli_loop_work(struct pawli_loop *loop)
 void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
 {
     int64_t next_ns;
-    bool sleep;
 
     flush(loop);
     /* Read the next timer only after the flush, because a failed write can set new timers. */
     next_ns = MIN(until_ns, pawli_timers_next_ns(&loop->timers));
-    sleep = next_ns > pawli_boot_ns() && prepare_to_block(loop);
-    poll_watches(loop, sleep ? next_ns : 0);
+    poll_watches(loop, prepare_to_block(loop, next_ns));
     pawli_loop_work(loop);
 }

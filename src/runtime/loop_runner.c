@@ -52,7 +52,7 @@ static bool can_park(struct pawli_runner *runner, int64_t now_ns)
     bool expects_caller = now_ns - runner->last_caller_ns < PAWLI_PARK_NS ||
                           now_ns - runner->last_dispatch_ns < PAWLI_PARK_NS;
 
-    return expects_caller && !pawli_loop_has_tasks(runner->loop) &&
+    return expects_caller && !pawli_loop_has_due_tasks(runner->loop) &&
            pawli_loop_next_timer_ns(runner->loop) > now_ns && can_skip_polling(runner, now_ns);
 }
 
@@ -154,7 +154,7 @@ void pawli_runner_run_tasks(struct pawli_runner *runner, bool will_wait)
 {
     bool owned;
 
-    if (!pawli_loop_has_tasks(runner->loop))
+    if (!pawli_loop_has_due_tasks(runner->loop))
         return;
     pawli_mutex_lock(&runner->mutex);
     owned = try_own_loop(runner, will_wait ? PAWLI_RUNNER_DISPATCHER : PAWLI_RUNNER_CALLER);
@@ -216,7 +216,7 @@ void pawli_runner_leave(struct pawli_runner *runner)
     /* Wake the engine thread if work remains. A thread that posted a task while this thread ran the
      * loop has not woken it. Checking for tasks under the mutex leaves no gap: a thread that posts
      * later finds the loop free, and wakes the engine thread itself. */
-    if (!runner->parked || next_ns < runner->unpark_ns || pawli_loop_has_tasks(runner->loop) ||
+    if (!runner->parked || next_ns < runner->unpark_ns || pawli_loop_has_due_tasks(runner->loop) ||
         !can_skip_polling(runner, now_ns))
         pawli_cond_signal(&runner->wakeup);
     pawli_mutex_unlock(&runner->mutex);

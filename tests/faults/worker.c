@@ -351,11 +351,13 @@ static void *call_async(void *unused)
     while (busy || !stop) {
         must(pawl_client_dispatch(client, 10));
         busy = false;
+        must(pawl_client_cork(client, 1));
         for (struct caller *c = callers; c < callers + n_callers; c++) {
             if (c->due_ns != 0 && c->due_ns <= boot_ns())
                 on_due(c);
             busy = busy || c->state != IDLE;
         }
+        must(pawl_client_cork(client, 0));
     }
     return unused;
 }

@@ -206,6 +206,26 @@ static void early_wakeups_end_exactly_one_wait(void **state)
     pawl_client_close(client);
 }
 
+static void calls_start_even_if_the_client_stays_corked(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct dispatcher d;
+
+    for (size_t i = 0; i < N_OF(wait_phases_ms); i++) {
+        struct done done = { 0 };
+
+        pause_ms(60);
+        start_dispatcher(&d, client, wait_phases_ms[i]);
+        EXPECT_RESULT(pawl_client_cork(client, 1), 0);
+        EXPECT_RESULT(pawl_lock_acquire_async(client, "job", NULL, on_acquired, &done, NULL), 0);
+        assert_int_equal(join_dispatcher(&d), 1);
+        EXPECT_RESULT(release_and_free(done.lock), 0);
+    }
+    EXPECT_RESULT(pawl_client_cork(NULL, 1), PAWL_EINVAL);
+    pawl_client_close(client);
+}
+
 /* ---- slow callbacks and stalled threads ---- */
 
 struct blocked_log {
@@ -390,6 +410,7 @@ int main(void)
         SERVED(wake_and_close_end_a_waiting_dispatch),
         SERVED(completion_ends_a_waiting_dispatch),
         SERVED(early_wakeups_end_exactly_one_wait),
+        SERVED(calls_start_even_if_the_client_stays_corked),
         SERVED(blocked_log_callback_delays_neither_renewals_nor_events),
         SERVED(stalled_waiter_does_not_delay_renewal),
         SERVED(crash_in_a_callback_is_reported),

@@ -77,7 +77,12 @@ static void app_event(struct sim_world *w, void *arg, int64_t number)
     }
     client->app_pending = false;
     sim_client_enter(client);
+    /* Leave the client corked if the actors act together, so that their next calls are collected.
+     */
+    (void)pawl_client_cork(client->pawl, 1);
     (void)pawl_client_dispatch(client->pawl, 0);
+    if (!w->plan.lockstep)
+        (void)pawl_client_cork(client->pawl, 0);
     sim_client_leave(client);
     sim_client_app_soon(client, SIM_US);
 }

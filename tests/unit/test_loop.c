@@ -100,12 +100,116 @@ static void removing_watches_in_a_callback_skips_no_other(void **state)
     pawli_loop_free(loop);
 }
 
+/* ---- Collecting tasks ---- */
+
+#define LONG_NS (20000 * MS)
+
+static struct {
+    struct pawli_loop *loop;
+    struct pawli_task tasks[32];
+    int64_t collect_until_ns;
+    int n_announced;
+    int n_run;
+} burst;
+
+static void count_run(struct pawli_task *task)
+{
+    (void)task;
+    burst.n_run++;
+}
+
+static void count_announcement(void *arg)
+{
+    (void)arg;
+    burst.n_announced++;
+}
+
+static void collect_three(void *arg)
+{
+    (void)arg;
+    pawli_loop_collect_tasks(burst.loop, 3, burst.collect_until_ns);
+}
+
+static void begin_burst(int64_t collect_ns)
+{
+    memset(&burst, 0, sizeof burst);
+    burst.collect_until_ns = pawli_boot_ns() + collect_ns;
+    assert_int_equal(pawli_loop_new(&burst.loop), 0);
+    pawli_loop_on_post(burst.loop, count_announcement, NULL);
+    pawli_loop_on_flush(burst.loop, collect_three, NULL);
+    pawli_loop_work(burst.loop);
+}
+
+static void post_tasks(size_t from, size_t to)
+{
+    for (size_t i = from; i < to; i++) {
+        burst.tasks[i].run = count_run;
+        pawli_loop_post(burst.loop, &burst.tasks[i]);
+    }
+}
+
+/* Runs one iteration, which must run @n_tasks without waiting for a timeout. */
+static void end_burst(int n_tasks)
+{
+    int64_t begin_ns = pawli_boot_ns();
+
+    pawli_loop_run(burst.loop, begin_ns + LONG_NS);
+    assert_true(pawli_boot_ns() - begin_ns < LONG_NS / 2);
+    assert_int_equal(burst.n_run, n_tasks);
+    pawli_loop_free(burst.loop);
+}
+
+static void collected_tasks_are_due_once_there_are_enough(void **state)
+{
+    (void)state;
+    begin_burst(LONG_NS);
+    post_tasks(0, 2);
+    assert_int_equal(burst.n_announced, 0);
+    post_tasks(2, 3);
+    assert_int_equal(burst.n_announced, 1);
+    end_burst(3);
+}
+
+static void a_lone_task_runs_when_the_collection_or_the_cork_ends(void **state)
+{
+    (void)state;
+    begin_burst(20 * MS);
+    post_tasks(0, 1);
+    end_burst(1);
+
+    begin_burst(0);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + 20 * MS);
+    post_tasks(0, 1);
+    end_burst(1);
+}
+
+static void corked_tasks_are_due_when_uncorked_or_many(void **state)
+{
+    (void)state;
+    begin_burst(0);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS);
+    post_tasks(0, 1);
+    assert_int_equal(burst.n_announced, 0);
+    pawli_loop_cork(burst.loop, 0);
+    assert_int_equal(burst.n_announced, 1);
+    end_burst(1);
+
+    begin_burst(0);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS);
+    post_tasks(0, 32);
+    assert_int_equal(burst.n_announced, 1);
+    end_burst(32);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(timer_set_during_flush_wakes_the_loop),
         cmocka_unit_test(a_loop_whose_descriptors_were_closed_does_not_spin),
         cmocka_unit_test(removing_watches_in_a_callback_skips_no_other),
+        cmocka_unit_test(collected_tasks_are_due_once_there_are_enough),
+        cmocka_unit_test(a_lone_task_runs_when_the_collection_or_the_cork_ends),
+        cmocka_unit_test(corked_tasks_are_due_when_uncorked_or_many),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

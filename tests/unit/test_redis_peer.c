@@ -382,18 +382,6 @@ static bool is_sent(const struct call *call)
     return !call->req.call.withdrawable;
 }
 
-/* The peer never replies, and the loop does not run, so no timeout interferes. */
-static void open_with_readers_in_flight(size_t n_calls, bool is_near)
-{
-    static struct call calls[8];
-
-    open_ready();
-    for (size_t i = 0; i < n_calls; i++)
-        submit_in_mode(&calls[i], PAWLI_OP_ACQUIRE, ID3, PAWL_MODE_SHARED);
-    pawli_node_flush(fx.node);
-    fx.node->pipeline.is_near = is_near;
-}
-
 static void only_releases_of_one_lock_share_a_command(void **state)
 {
     static struct call calls[4];
@@ -431,64 +419,43 @@ static void acquire_does_not_overtake_a_release_that_waits_for_its_batch(void **
     assert_true(release.req.call.end_offset < acquire.req.call.end_offset);
 }
 
-static void only_readers_of_a_busy_nearby_server_wait_for_a_batch(void **state)
+/* Returns whether a task that is posted now would wait for further ones. */
+static bool collects_tasks(void)
 {
+    struct pawli_task task;
+    bool is_due;
+
+    pawli_loop_work(fx.loop);
+    pawli_loop_post(fx.loop, &task);
+    is_due = pawli_loop_has_due_tasks(fx.loop);
+    pawli_loop_cancel(fx.loop, &task);
+    return !is_due;
+}
+
+static void requests_are_collected_only_for_a_busy_server(void **state)
+{
+    static struct call calls[8];
     static const struct {
         size_t n_in_flight;
-        bool is_near;
-        enum pawl_mode mode;
-        bool is_sent;
+        int64_t round_trip_ms; /* the shortest one has taken 10 ms */
+        int64_t age_ms;        /* of the oldest call; negative, so that this test can be slow */
+        bool collects;
     } rows[] = {
-        { 8, true, PAWL_MODE_SHARED, false },   { 0, true, PAWL_MODE_SHARED, true },
-        { 7, true, PAWL_MODE_SHARED, true },    { 8, false, PAWL_MODE_SHARED, true },
-        { 8, true, PAWL_MODE_EXCLUSIVE, true },
+        { 8, 30, -60000, true },  { 0, 30, -60000, false }, { 7, 30, -60000, false },
+        { 8, 15, -60000, false }, { 8, 30, 3, false },
     };
 
     (void)state;
     for (size_t i = 0; i < N_OF(rows); i++) {
-        open_with_readers_in_flight(rows[i].n_in_flight, rows[i].is_near);
-        submit_in_mode(&fx.call, PAWLI_OP_ACQUIRE, ID1, rows[i].mode);
+        open_ready();
+        for (size_t n = 0; n < rows[i].n_in_flight; n++)
+            submit(&calls[n], PAWLI_OP_ACQUIRE, ID3);
         pawli_node_flush(fx.node);
-        assert_int_equal(is_sent(&fx.call), rows[i].is_sent);
+        fx.node->pipeline.shortest_round_trip_ns = 10 * MS;
+        fx.node->pipeline.round_trip_ns = rows[i].round_trip_ms * MS;
+        calls[0].req.call.sent_ns = pawli_boot_ns() - rows[i].age_ms * MS;
+        assert_int_equal(collects_tasks(), rows[i].collects);
     }
-}
-
-static void lone_reader_does_not_wait_behind_other_requests(void **state)
-{
-    static struct call others[16];
-
-    (void)state;
-    open_with_readers_in_flight(0, true);
-    for (size_t i = 0; i < N_OF(others); i++)
-        submit(&others[i], PAWLI_OP_INSPECT, ID3);
-    submit_in_mode(&fx.call, PAWLI_OP_ACQUIRE, ID1, PAWL_MODE_SHARED);
-    pawli_node_flush(fx.node);
-    assert_true(is_sent(&fx.call));
-}
-
-static void batch_waits_only_until_it_is_full(void **state)
-{
-    static struct call calls[32];
-
-    (void)state;
-    open_with_readers_in_flight(8, true);
-    for (size_t i = 0; i < N_OF(calls); i++) {
-        assert_true(i == 0 || !is_sent(&calls[0]));
-        submit_in_mode(&calls[i], PAWLI_OP_ACQUIRE, ID1, PAWL_MODE_SHARED);
-        pawli_node_flush(fx.node);
-    }
-    assert_int_equal(calls[0].req.call.batch_size, N_OF(calls));
-}
-
-static void slow_replies_do_not_make_a_server_near(void **state)
-{
-    (void)state;
-    open_ready();
-    send_acquire();
-    UNTIL(pawli_boot_ns() > fx.call.req.sent_ns + 2 * MS);
-    reply(granted);
-    (void)await_result(&fx.call);
-    assert_false(fx.node->pipeline.is_near);
 }
 
 static void late_reply_sets_the_window_to_its_safe_size(void **state)
@@ -706,10 +673,7 @@ int main(void)
         TEST(one_grant_is_no_reply_to_a_batch),
         TEST(only_releases_of_one_lock_share_a_command),
         TEST(acquire_does_not_overtake_a_release_that_waits_for_its_batch),
-        TEST(only_readers_of_a_busy_nearby_server_wait_for_a_batch),
-        TEST(lone_reader_does_not_wait_behind_other_requests),
-        TEST(batch_waits_only_until_it_is_full),
-        TEST(slow_replies_do_not_make_a_server_near),
+        TEST(requests_are_collected_only_for_a_busy_server),
         TEST(late_reply_sets_the_window_to_its_safe_size),
         TEST(partly_written_request_was_not_executed),
         TEST(unwritten_request_was_not_executed),

@@ -25,10 +25,12 @@
 #define SLOWEST_CALL_MS 10
 /* The most calls in one batch. This bounds the time for which one script blocks the server. */
 #define BATCH_MAX 32
-/* A batch is delayed to let it grow only if the server is busy and nearby: at least BUSY_CALLS
- * calls with prefers_full_batch are in flight, and a round trip has taken less than NEAR_RTT_NS. */
+/* New requests are collected only while this many calls are in flight, so that a few callers never
+ * wait for each other. */
 #define BUSY_CALLS 8
-#define NEAR_RTT_NS PAWLI_NS_PER_MS
+/* New requests are collected only while the oldest call in flight is younger than this, so that a
+ * server that hangs delays neither them nor the requests for other servers. */
+#define COLLECT_NS (2 * PAWLI_NS_PER_MS)
 
 static struct pawli_pipeline_call *call_of(struct pawli_list *link)
 {
@@ -181,44 +183,22 @@ void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipelin
     send_queued(pipeline, false);
 }
 
-/* Returns true if at least BUSY_CALLS calls with prefers_full_batch are in flight. Other calls,
- * such as heartbeats, do not count, because they are still sent while a batch is delayed. A steady
- * stream of them could otherwise delay a single acquire of a read lock forever. */
-static bool is_busy_with_batches(const struct pawli_pipeline *pipeline)
+/* Returns true if a new call would only wait behind those in flight. Their number alone does not
+ * show that, because many calls are in flight to a distant server even if it is idle. The time by
+ * which a round trip exceeds the shortest one was spent waiting. */
+static bool is_busy(const struct pawli_pipeline *pipeline)
 {
-    size_t n_calls = 0;
-
-    FOR_EACH (struct pawli_pipeline_call, call, &pipeline->in_flight, link) {
-        if (call->prefers_full_batch && ++n_calls == BUSY_CALLS)
-            return true;
-    }
-    return false;
-}
-
-/* Returns true if the queued calls should wait, so that they form a larger batch. A busy server
- * would not start on them at once anyway, so they can wait until replies arrive. This applies only
- * to a nearby server. For a distant one, calls in flight do not show that it is busy, and waiting
- * would add a long round trip. */
-static bool lets_batches_fill(const struct pawli_pipeline *pipeline)
-{
-    size_t n_queued = 0;
-
-    if (!pipeline->is_near || !pipeline->conn.is_direct)
-        return false;
-    for (size_t priority = 0; priority < PAWLI_PRIORITIES; priority++) {
-        const struct pawli_list *queue = &pipeline->queued[priority];
-
-        for (struct pawli_list *link = queue->next; link != queue; link = link->next)
-            if (!call_of(link)->prefers_full_batch || ++n_queued == BATCH_MAX)
-                return false;
-    }
-    return n_queued > 0 && is_busy_with_batches(pipeline);
+    return pipeline->n_in_flight >= BUSY_CALLS &&
+           pipeline->round_trip_ns / 2 > pipeline->shortest_round_trip_ns;
 }
 
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline)
 {
-    send_queued(pipeline, !lets_batches_fill(pipeline));
+    send_queued(pipeline, true);
     pawli_conn_flush(&pipeline->conn);
+    if (is_busy(pipeline))
+        pawli_loop_collect_tasks(pipeline->conn.config->loop, MIN(pipeline->n_in_flight, BATCH_MAX),
+                                 call_of(pipeline->in_flight.next)->sent_ns + COLLECT_NS);
 }
 
 void pawli_pipeline_set_paused(struct pawli_pipeline *pipeline, bool paused)
@@ -279,7 +259,7 @@ static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
     bool is_full = pipeline->n_in_flight >= pipeline->window;
 
     pipeline->round_trip_ns = rtt_ns;
-    pipeline->is_near |= rtt_ns < NEAR_RTT_NS;
+    pipeline->shortest_round_trip_ns = MIN(pipeline->shortest_round_trip_ns, rtt_ns);
     if (rtt_ns > timeout_ns / 4)
         pipeline->window = safe_window(pipeline);
     else if (is_full && pipeline->window < growth_limit)
@@ -332,7 +312,7 @@ static void on_state(struct pawli_conn *conn, int code)
      * during the reconnect. */
     pipeline->on_state(pipeline, code);
     if (conn->state == PAWLI_CONN_READY) {
-        pipeline->is_near = false;
+        pipeline->shortest_round_trip_ns = PAWLI_NEVER;
         pipeline->window = WINDOW_INITIAL;
         send_queued(pipeline, false);
     }

@@ -48,9 +48,6 @@ struct pawli_pipeline_call {
     /* Calls are batched only if they also have the same batch_name. It need not end with a NUL. */
     const char *batch_name;
     size_t batch_name_len;
-    /* The call costs the server much less as part of a large batch, so the pipeline may delay it
-     * briefly while more calls arrive. */
-    bool prefers_full_batch;
 
     struct pawli_pipeline *pipeline;
     struct pawli_list link;
@@ -86,8 +83,8 @@ struct pawli_pipeline {
      * in flight. Higher priorities may exceed the limit. 0 while disconnected. */
     size_t window;
     bool paused;
-    bool is_near; /* the server is nearby: a round trip on this connection took less than 1 ms */
-    int64_t round_trip_ns; /* how long the most recent reply took */
+    int64_t round_trip_ns;          /* how long the most recent reply took */
+    int64_t shortest_round_trip_ns; /* on this connection */
 };
 
 /* Initializes @pipeline, which must be zeroed. To connect, pass its conn to pawli_conn_start(). */
@@ -103,8 +100,8 @@ void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipelin
                            enum pawli_priority priority);
 /* Pauses or resumes sending. While the pipeline is paused, submitted calls stay queued. */
 void pawli_pipeline_set_paused(struct pawli_pipeline *pipeline, bool paused);
-/* Writes the commands that were submitted in this loop iteration. While a nearby server is busy,
- * calls with prefers_full_batch can stay queued until a later iteration, to form a larger batch. */
+/* Writes the commands that were submitted in this loop iteration. While the server is busy, lets
+ * the loop collect the next requests, which cost both sides much less in a large batch. */
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline);
 /* Cancels a call that has not been sent, without calling its callbacks. Returns false, and changes
  * nothing, if the server may already have received it. */
