@@ -69,7 +69,7 @@ public sealed partial class LockProvider : ILockAdmin
 
     internal async Task<LockInfo?> InspectCoreAsync(string name, bool blocking)
     {
-        var call = NativeCall.Start(Client.Pointer, name, StartInspect);
+        var call = NativeCall.Start(Client.Pointer, blocking, name, StartInspect);
         var result = blocking ? call.Result : await call.ConfigureAwait(false);
         if (result.Code == Native.ENOTLOCKED)
             return null;

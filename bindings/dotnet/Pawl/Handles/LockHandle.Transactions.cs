@@ -28,7 +28,7 @@ internal sealed partial class LockHandle
     /// <remarks>All releases start at once, so that a store that does not reply costs one timeout.</remarks>
     public static void ReleaseKept(LockHandle[] handles)
     {
-        foreach (var (handle, call) in handles.Where(each => each.DropReference()).Select(each => (each, each.BeginRelease())).ToArray())
+        foreach (var (handle, call) in handles.Where(each => each.DropReference()).Select(each => (each, each.BeginRelease(blocking: true))).ToArray())
             handle.EndRelease(call.Result);
     }
 

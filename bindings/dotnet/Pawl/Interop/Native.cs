@@ -189,6 +189,8 @@ internal static unsafe partial class Native
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
     public static partial int pawl_url_redact(string url, uint flags, byte* buffer, nuint size);
     [LibraryImport(Library)]
+    public static partial int pawl_client_cork(ClientPointer client, int corked);
+    [LibraryImport(Library)]
     public static partial int pawl_client_wake(ClientPointer client);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
     public static partial int pawl_owner_new(string? label, out nint owner);
@@ -268,6 +270,7 @@ internal sealed class ClientPointer() : SafeHandleZeroOrMinusOneIsInvalid(true)
     protected override bool ReleaseHandle()
     {
         Native.pawl_client_detach(handle);
+        NativeCall.ResumeAwaiters(client: null);
         Closed.Set();
         return true;
     }

@@ -6,18 +6,29 @@ namespace Pawl;
 /// Represents an asynchronous libpawl call as a task. Awaiters continue on the thread pool, so that application code
 /// cannot block the dispatch thread, which delivers the results of all calls.
 /// </summary>
-internal sealed class NativeCall() : TaskCompletionSource<Result>(TaskCreationOptions.RunContinuationsAsynchronously)
+internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
 {
+    // The calls whose results this thread has received, and whose awaiters have not been resumed.
+    [ThreadStatic]
+    private static List<NativeCall>? finished;
+
+    private readonly bool blocking = blocking;
+    private Result result;
+
     /// <summary>Starts a call that completes through <see cref="OnDone"/> or <see cref="OnObject"/>.</summary>
     /// <param name="client">The client that dispatches the completion.</param>
+    /// <param name="blocking">
+    /// True if the caller blocks on the task and never awaits it. The dispatch thread then wakes the caller directly,
+    /// so the call works even if the thread pool is starved.
+    /// </param>
     /// <param name="state">Passed to <paramref name="start"/>.</param>
     /// <param name="start">
     /// Calls the native function and returns its result code. It must pass its second parameter to libpawl as the
     /// callback's argument.
     /// </param>
-    public static Task<Result> Start<TState>(ClientPointer client, TState state, Func<TState, nint, int> start)
+    public static Task<Result> Start<TState>(ClientPointer client, bool blocking, TState state, Func<TState, nint, int> start)
     {
-        var call = new NativeCall();
+        var call = new NativeCall(blocking);
         var arg = GCHandle.ToIntPtr(GCHandle.Alloc(call));
         var keptOpen = false;
         try
@@ -25,11 +36,11 @@ internal sealed class NativeCall() : TaskCompletionSource<Result>(TaskCreationOp
             // Keep the client open while the call starts. A call that starts during the close might never complete.
             client.DangerousAddRef(ref keptOpen);
             if (start(state, arg) is var code and not Native.OK)
-                Complete(arg, Result.Of(code));
+                Take(arg).SetResult(Result.Of(code));
         }
         catch (ObjectDisposedException)
         {
-            Complete(arg, new(Native.ECLOSED));
+            Take(arg).SetResult(new(Native.ECLOSED));
         }
         finally
         {
@@ -45,11 +56,59 @@ internal sealed class NativeCall() : TaskCompletionSource<Result>(TaskCreationOp
     [UnmanagedCallersOnly]
     public static void OnObject(nint arg, int code, nint pointer) => Complete(arg, Result.Of(code, pointer));
 
-    private static void Complete(nint arg, Result result)
+    /// <summary>
+    /// Hands the results that this thread has received to the thread pool. Call it after each libpawl function that
+    /// runs completion callbacks.
+    /// </summary>
+    /// <param name="client">The client that may get further calls from the awaiters, or null if it is closed.</param>
+    public static void ResumeAwaiters(NativeClient? client)
+    {
+        if (finished is not [_, ..])
+            return;
+        var corked = finished.Count > 1 ? client : null;
+        corked?.Cork(true);
+        ThreadPool.UnsafeQueueUserWorkItem(new Batch([.. finished], corked), preferLocal: false);
+        finished.Clear();
+    }
+
+    private static NativeCall Take(nint arg)
     {
         var handle = GCHandle.FromIntPtr(arg);
         var call = (NativeCall)handle.Target!;
         handle.Free();
-        call.SetResult(result);
+        return call;
+    }
+
+    private static void Complete(nint arg, Result result)
+    {
+        var call = Take(arg);
+        call.result = result;
+        if (call.blocking)
+            call.SetResult(result);
+        else
+            (finished ??= []).Add(call);
+    }
+
+    /// <summary>
+    /// Resumes the awaiters of several calls. Waking a thread costs more than a lock, so one work item serves them all.
+    /// </summary>
+    private sealed class Batch(NativeCall[] calls, NativeClient? corked) : IThreadPoolWorkItem
+    {
+        private int lastTaken = -1;
+
+        public void Execute()
+        {
+            var index = Interlocked.Increment(ref lastTaken);
+            // An awaiter can block this thread, so first ask for another one, which takes over the remaining calls.
+            if (calls.Length > 1 && index < calls.Length)
+                ThreadPool.UnsafeQueueUserWorkItem(this, preferLocal: false);
+            // Start each awaiter with the pool's empty context. One that has suppressed the flow of its own context
+            // would otherwise inherit the previous awaiter's AsyncLocal values, and with them its locks.
+            for (var empty = ExecutionContext.Capture()!; index < calls.Length; index = Interlocked.Increment(ref lastTaken))
+                ExecutionContext.Run(empty, static call => ((NativeCall)call!).SetResult(((NativeCall)call).result), calls[index]);
+            // Uncork in the first thread that finds no call left, so that no request waits for a slow awaiter.
+            if (index == calls.Length)
+                corked?.Cork(false);
+        }
     }
 }

@@ -27,7 +27,7 @@ internal sealed class NativeClient
     private readonly TaskCompletionSource closing = new();
     private readonly object wakeLock = new();
 
-    // True while the dispatch loop runs, so that the client is open for pawl_client_wake. Guarded by wakeLock.
+    // True while the dispatch loop runs, so that the client is open for Wake and Cork. Guarded by wakeLock.
     private bool canWake;
 
     private volatile Task lastReport = Task.CompletedTask;
@@ -96,6 +96,16 @@ internal sealed class NativeClient
     public void Report(Action report) =>
         Post(() => lastReport = lastReport.ContinueWith(_ => report(), TaskScheduler.Default));
 
+    /// <summary>While the client is corked, it collects new calls for a moment, to send them together.</summary>
+    public void Cork(bool corked)
+    {
+        lock (wakeLock)
+        {
+            if (canWake)
+                Native.pawl_client_cork(Pointer, corked ? 1 : 0);
+        }
+    }
+
     private void Wake()
     {
         lock (wakeLock)
@@ -116,7 +126,10 @@ internal sealed class NativeClient
         lock (wakeLock)
             canWake = true;
         for (RunPosted(); !closing.Task.IsCompleted; RunPosted())
+        {
             Native.pawl_client_dispatch(Pointer, Native.FOREVER);
+            NativeCall.ResumeAwaiters(this);
+        }
         lock (wakeLock)
             canWake = false;
         Pointer.Dispose();
