@@ -197,7 +197,7 @@ def test_names_are_shown_and_found_exactly(
         for query, found in {
             "a  b": ["a  b"],
             "domain\\äRGER\\σ": ["DOMAIN\\Ärger\\Σ"],
-            "b ": ["a b "],
+            "a b ": ["a b "],
             "a\u200b": [r"a\xe2\x80\x8b b"],
             r"\xc2\xa0": [r"a\xc2\xa0b"],
             "单：": ["订单：一\u3000二"],
