@@ -24,18 +24,22 @@ end
 
 -- Returns the list of holds from a batch of acquires that can be granted with one write. It starts
 -- with first, which the caller has decided to grant. It ends before the first request that must
--- wait, re-enter or be rejected, so that no request overtakes an earlier one.
+-- wait, re-enter or be rejected, so that no request overtakes an earlier one. It also ends before
+-- one with other terms than first, so the later holds need only their owner and id.
 --
 -- entries has the encoded holds of first and of the later requests for the same lock. tombstones is
 -- the key with the canceled hold ids, or false if the caller knows that there are none.
 local function gather_newcomers(record, first, entries, tombstones)
-  -- planned is the record as it would be after the grants to first and the candidates so far.
-  local candidates, planned = {}, after_grant(record, first)
-  for i = 2, #entries do
-    local hold = parse_hold(entries[i])
-    if not admits(planned, hold) then break end
-    if tombstones and has_tombstone(tombstones, hold.id) then break end
-    candidates[i - 1], planned = hold, after_grant(planned, hold)
+  local n_max = first.mode == SHARED_MODE and #entries or first.limit - record.size
+  local candidates = {}
+  for i = 2, math.min(#entries, n_max) do
+    local _, mode, _, _, count_field, grant_field, terms, ttl_ms, limit =
+      struct.unpack(HOLD_UP_TO_LIMIT, entries[i])
+    if mode ~= first.mode or limit ~= first.limit then break end
+    if terms ~= first.terms or ttl_ms ~= first.ttl_ms then break end
+    local owner, id = split_fields(count_field, grant_field)
+    if tombstones and has_tombstone(tombstones, id) then break end
+    candidates[i - 1] = {owner = owner, id = id, token = false}
   end
 
   -- The record stores one holder per owner, and a second grant would overwrite it. Stop at a
@@ -81,7 +85,7 @@ local function grant_newcomers(context, record, first, entries, tombstones)
     -- time, so use it only if the tokens start at the current time. For the later holds of the
     -- batch, that time is a few microseconds too high, which is harmless.
     replies[i] = first.token == context.now_text and now_us + i - 1 or
-                 {PAWL_OK, now_us, holds[i].token + 0, 1, holds[i].ttl_ms + 0, 0}
+                 {PAWL_OK, now_us, holds[i].token + 0, 1, first.ttl_ms + 0, 0}
   end
   return replies
 end

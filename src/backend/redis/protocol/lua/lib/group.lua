@@ -18,24 +18,14 @@ local HEADER_PATTERN = '^m([012]) (%d+) (%d+) (%d+) ' .. FORMAT_VERSION .. '$'
 local HOLDER_PREFIX = '@o '
 local RELEASED_PREFIX = '@k'
 
--- Parses the value of a holder's field. If the layout changes, release_part and holder_text, which
--- build that value, must change with this pattern.
+-- Parses the value of a holder's field. If the layout changes, format_holder and add_to_group,
+-- which build that value, must change with this pattern.
 local HOLDER_PATTERN = '^(%d+) (%d+) (%d+) (%d+) (%d+) (%d+) (%d+) ([01])\n([^\n]*)\n(.*)$'
 
--- Builds the middle of a holder's stored value: its minimum hold time, revoked flag and holds.
--- remove_from_group searches for this substring to recognize a simple release without parsing the
--- holder. All arguments are strings.
-local function release_part(min_hold_ms, revoked, holds)
-  return ' ' .. min_hold_ms .. ' ' .. revoked .. '\n' .. holds .. '\n'
-end
-
--- Builds the value of a holder's field. All arguments are strings, because Lua is slow to format
--- numbers.
-local function holder_text(token, granted_ms, lifetime_ms, expires_ms, lease_ms, longest_lease_ms,
-                           min_hold_ms, revoked, holds, info)
-  return token .. ' ' .. granted_ms .. ' ' .. lifetime_ms .. ' ' .. expires_ms .. ' ' .. lease_ms ..
-         ' ' .. longest_lease_ms .. release_part(min_hold_ms, revoked, holds) .. info
-end
+-- A new holder has no minimum hold time, is not revoked, and has one hold with a re-entry count of
+-- 1. In its value, this text precedes "<hold id>:<mode>", and the next one follows it.
+local BEFORE_ONLY_HOLD = ' 0 0\n'
+local AFTER_ONLY_HOLD = ':1 \n'
 
 -- Parses a field of a group record and its value. Returns a holder table (see holder.lua), or nil
 -- if the field stores something else, such as the header or a re-entry count.
@@ -67,11 +57,10 @@ local function find_released_holder(record, owner, token)
 end
 
 local function format_holder(holder)
-  return holder_text(holder.token, holder.granted_ms, holder.max_lifetime_ms,
-                     format_integer(holder.expires_ms), string.format('%d', holder.lease_ms),
-                     string.format('%d', holder.longest_lease_ms),
-                     string.format('%d', holder.min_hold_ms), holder.revoked and '1' or '0',
-                     holder.holds, holder.holder_info)
+  return holder.token .. ' ' .. holder.granted_ms .. ' ' .. holder.max_lifetime_ms .. ' ' ..
+         format_integer(holder.expires_ms) ..
+         string.format(' %d %d %d ', holder.lease_ms, holder.longest_lease_ms, holder.min_hold_ms) ..
+         (holder.revoked and '1' or '0') .. '\n' .. holder.holds .. '\n' .. holder.holder_info
 end
 
 local function format_header(record)
@@ -189,24 +178,27 @@ local function save_in_group(record, holder)
 end
 
 -- Stores a new holder for each of these holds, with one write. Each gets the token and the ttl_ms
--- of its hold. Returns the server's error, if any.
+-- of its hold. A hold without ttl_ms has the terms of the one before it. Returns the server's
+-- error, if any.
 local function add_to_group(record, holds, granted_ms)
-  local fields, expiry_by_ttl, first_expiry_ms, last_expiry_ms = {}, {}, math.huge, 0
+  local fields, first_expiry_ms, last_expiry_ms = {}, math.huge, 0
+  -- The parts of a holder's value between its token and its hold id, and after that id.
+  local times, rest
   for i = 1, #holds do
     local hold = holds[i]
-    if not expiry_by_ttl[hold.ttl_ms] then
+    if hold.ttl_ms then
       local expires_ms = record.now_ms + hold.ttl_ms
-      expiry_by_ttl[hold.ttl_ms] = format_integer(expires_ms)
       first_expiry_ms, last_expiry_ms =
         math.min(first_expiry_ms, expires_ms), math.max(last_expiry_ms, expires_ms)
+      times = ' ' .. granted_ms .. ' ' .. hold.max_lifetime_ms .. ' ' ..
+              format_integer(expires_ms) .. ' ' .. hold.lease_ms .. ' ' .. hold.lease_ms ..
+              BEFORE_ONLY_HOLD
+      rest = ':' .. hold.mode .. AFTER_ONLY_HOLD .. hold.holder_info
     end
-    -- Each holder adds four items: the name and the value of its count field, and of its holder
-    -- field. The two '0' mean no minimum hold time, and not revoked.
+    -- Each holder adds the name and the value of its count field, and of its holder field.
     fields[4 * i - 3], fields[4 * i - 2] = hold.owner, '1'
     fields[4 * i - 1] = HOLDER_PREFIX .. hold.owner
-    fields[4 * i] = holder_text(hold.token, granted_ms, hold.max_lifetime_ms,
-                                expiry_by_ttl[hold.ttl_ms], hold.lease_ms, hold.lease_ms, '0', '0',
-                                format_hold(hold.id, hold.mode), hold.holder_info)
+    fields[4 * i] = hold.token .. times .. hold.id .. rest
   end
   return write_group(record, fields, #holds, first_expiry_ms, last_expiry_ms, record.size + #holds)
 end
@@ -223,8 +215,7 @@ local function remove_from_group(record, entries)
       struct.unpack(HOLD_UP_TO_GRANT_FIELD, entries[i])
     local owner, id = split_fields(count_field, grant_field)
     owners[i], holder_fields[i] = owner, HOLDER_PREFIX .. owner
-    -- The text that a holder has with no minimum hold time, no revocation, and only this hold.
-    expected[i] = release_part('0', '0', format_hold(id, mode))
+    expected[i] = BEFORE_ONLY_HOLD .. id .. ':' .. mode .. AFTER_ONLY_HOLD
   end
 
   local texts = redis.call('HMGET', record.lock, unpack(holder_fields))

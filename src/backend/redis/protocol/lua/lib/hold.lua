@@ -45,7 +45,7 @@ local function parse_hold(text)
   local lease_ms, max_lifetime_ms, info_at = string.match(terms, TERMS_PATTERN)
   return {id = id, owner = owner, mode = mode, limit = limit, lease_ms = lease_ms, ttl_ms = ttl_ms,
           max_lifetime_ms = max_lifetime_ms, holder_info = string.sub(terms, info_at),
-          subscriber = subscriber, requested_ms = requested_ms}
+          terms = terms, subscriber = subscriber, requested_ms = requested_ms}
 end
 
 -- Marks a hold id as canceled until until_us. An acquire with this id that was delayed in the

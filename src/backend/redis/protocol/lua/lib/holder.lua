@@ -31,13 +31,9 @@ local function has_hold(holder, id)
   return string.find(holder.holds, id .. ':', 1, true) ~= nil
 end
 
--- Formats a new hold for the list holder.holds, with a re-entry count of 1.
-local function format_hold(id, mode)
-  return id .. ':' .. mode .. ':1 '
-end
-
+-- Adds a hold with a re-entry count of 1, unless the holder has it already.
 local function add_hold(holder, id, mode)
-  if not has_hold(holder, id) then holder.holds = holder.holds .. format_hold(id, mode) end
+  if not has_hold(holder, id) then holder.holds = holder.holds .. id .. ':' .. mode .. ':1 ' end
 end
 
 -- Removes the hold with this id from holder.holds. Returns false if it was not there.
