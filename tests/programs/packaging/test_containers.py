@@ -1,6 +1,7 @@
 """What can be checked of the Dockerfile and compose.yaml without a container engine."""
 
 import contextlib
+import glob
 import json
 import os
 import re
@@ -20,7 +21,7 @@ def test_source_stage_repairs_line_endings_and_lists_the_packages(tmp_path):
     image = Path(SOURCE, "docs/images/orders.png")
     shutil.copy(image, tmp_path)
     (tmp_path / "tools").mkdir()
-    for name in "dev", "tools/dev-install.sh", "tools/packages.list":
+    for name in "dev", *glob.glob("tools/dev-*.sh", root_dir=SOURCE), "tools/packages.list":
         (tmp_path / name).write_bytes(Path(SOURCE, name).read_bytes().replace(b"\n", b"\r\n"))
     stage = DOCKERFILE.split(" AS source\n")[1].split("\nFROM ")[0]
     for command in re.findall(r"^RUN (.*)", stage, re.M):

@@ -1,6 +1,7 @@
 """./dev's argument handling, builds and package installation. A stub replaces apt."""
 
 import fcntl
+import glob
 import os
 import re
 import shutil
@@ -223,7 +224,7 @@ def test_dev_works_through_a_symlink():
 
 def make_empty_checkout(folder):
     """A checkout with ./dev, no package to install and nothing to build."""
-    for name in ("dev", "tools/dev-install.sh"):
+    for name in ("dev", *glob.glob("tools/dev-*.sh", root_dir=SOURCE)):
         with open(os.path.join(SOURCE, name), encoding="utf-8") as part:
             os.chmod(write(folder, name, part.read()), 0o755)
     write(folder, "tools/packages.list", "")
@@ -271,13 +272,11 @@ def test_unset_pkg_config_path_is_forgotten(tmp_path):
 
 
 def test_pack_names_the_libraries_besides_glibc_and_openssl(tmp_path):
-    with open(DEV, encoding="utf-8") as script:
-        function = re.search(r"^report_extra_libraries\(\).*?^}", script.read(), re.M | re.S)[0]
-    program = f'say() {{ echo "$*"; }}\n{function}\nreport_extra_libraries a.out'
+    program = 'say() { echo "$*"; }; . "$0/tools/dev-package.sh"; report_extra_libraries a.out'
 
     def report(*libraries):
         run("cc", "-shared", "-xc", os.devnull, "-Wl,--no-as-needed", *libraries, cwd=tmp_path)
-        return run("sh", "-euc", program, cwd=tmp_path)
+        return run("sh", "-euc", program, SOURCE, cwd=tmp_path)
 
     assert report("-lm") == ""
     assert "also need: libhiredis.so" in report("-lm", "-lhiredis")
@@ -396,8 +395,6 @@ def test_bad_arguments_are_rejected():
 
 
 def test_cpu_count_respects_the_container_quota():
-    with open(DEV, encoding="utf-8") as dev:
-        jobs = re.search(r"^cpu_count\(\)\n\{.*?^\}", dev.read(), re.M | re.S)[0]
     environment = {name: value for name, value in os.environ.items() if name != "JOBS"}
     with temporary_folder() as folder:
         for limit, expected in (("max 100000", 64), ("150000 100000", 2), ("50000 100000", 1)):
@@ -405,7 +402,8 @@ def test_cpu_count_respects_the_container_quota():
             out = run(
                 "sh",
                 "-euc",
-                f"nproc() {{ echo 64; }}; cpu_max=$0\n{jobs}\ncpu_count",
+                '. "$0/tools/dev-build.sh"; nproc() { echo 64; }; cpu_max=$1; cpu_count',
+                SOURCE,
                 cpu_max,
                 env=environment,
             )
@@ -436,10 +434,8 @@ def test_every_package_line_is_understood():
     ],
 )
 def test_arguments_select_the_tests(arguments, marker):
-    with open(DEV, encoding="utf-8") as script:
-        function = re.search(r"^run_pytest\(\).*?^}", script.read(), re.M | re.S)[0]
-    program = f"""{function}
-        isolated() {{ printf '%s\\n' "$@"; }}
+    program = """. "$0/tools/dev-test.sh"
+        isolated() { printf '%s\\n' "$@"; }
         top=$0 command=$1 JOBS=1
         shift
         run_pytest build "$@"
