@@ -44,6 +44,8 @@ cli_sources = cli_shared_sources + files(
   'common/turn.c',
   'run/child.c',
   'run/frontend.c',
+  'run/job_control.c',
+  'run/job_tree.c',
   'run/lease_watch.c',
   'run/run.c',
   'run/supervisor.c',
