@@ -12,6 +12,7 @@
 #include "engine/context.h"
 #include "engine/handle.h"
 #include "engine/lease.h"
+#include "util/hex.h"
 
 #define TABLE_SQL                                                                                  \
     "CREATE TABLE IF NOT EXISTS pawl_fence ("                                                      \
@@ -139,11 +140,11 @@ int pawl_lock_assert_sql(const struct pawl_lock *lock, char *buf, size_t size)
     for (size_t i = 0; i < lock->n_parts; i++) {
         const struct pawli_lease *lease = lock->parts[i]->lease;
         const struct pawli_name *name = lock->parts[i]->hold.name;
+        char hex[2 * PAWL_NAME_MAX + 1];
 
-        print(&out, "%spawl.assert_held(decode('", i > 0 ? ", " : "");
-        for (size_t j = 0; j < name->len; j++)
-            print(&out, "%02x", (unsigned char)name->text[j]);
-        print(&out, "', 'hex'), %" PRIu64 ")", lease->token);
+        (void)pawli_hex_encode(hex, name->text, name->len);
+        print(&out, "%spawl.assert_held(decode('%s', 'hex'), %" PRIu64 ")", i > 0 ? ", " : "", hex,
+              lease->token);
     }
     return (int)out.len;
 }

@@ -513,34 +513,40 @@ static int take_default_ms(struct pawli_url *url, const char *name, int64_t zero
     return rc;
 }
 
-static bool has_password(const struct pawl_client_options *opts)
+bool pawli_login_has_secret(const struct pawl_client_options *opts)
 {
-    return opts->password != NULL || opts->password_env != NULL || opts->password_file != NULL ||
-           opts->credentials != NULL;
+    return (opts->password != NULL && !pawli_text_is_empty(opts->password)) ||
+           opts->password_env != NULL || opts->password_file != NULL || opts->credentials != NULL;
 }
 
-/* Completes the login in @opts from the URL. An empty user name or password counts as not set,
- * because applications ship settings such as REDIS_PASSWORD="". */
+bool pawli_login_resolve_empty(struct pawl_client_options *opts)
+{
+    bool has_user = opts->username != NULL && !pawli_text_is_empty(opts->username);
+    bool needs_empty_password = has_user && !pawli_login_has_secret(opts);
+
+    if (needs_empty_password)
+        return opts->password != NULL;
+    if (pawli_text_is_empty(opts->password))
+        opts->password = NULL;
+    return true;
+}
+
+/* Completes the login in @opts from the URL. */
 static int apply_credentials(struct pawli_url *url, struct pawl_client_options *opts)
 {
     const char *env = pawli_url_take(url, "password_env");
     const char *file = pawli_url_take(url, "password_file");
     bool user_from_url = opts->username == NULL || pawli_text_is_empty(opts->username);
-    bool has_empty = pawli_text_is_empty(opts->password) || pawli_text_is_empty(url->password);
 
     if (user_from_url)
         opts->username = url->username;
-    if (pawli_text_is_empty(opts->password))
-        opts->password = NULL;
-    if (!has_password(opts)) {
-        opts->password = pawli_text_is_empty(url->password) ? NULL : url->password;
+    if (!pawli_login_has_secret(opts)) {
+        if (url->password != NULL)
+            opts->password = url->password;
         opts->password_env = env;
         opts->password_file = file;
     }
-    /* A user that was given no other password logs in with the empty one. */
-    if (has_empty && opts->username != NULL && !has_password(opts))
-        opts->password = "";
-    if (opts->username == NULL || has_password(opts) || dialect_of(url)->password_is_optional)
+    if (pawli_login_resolve_empty(opts) || dialect_of(url)->password_is_optional)
         return 0;
     /* Reject a user name without a password. The client would skip authentication, and silently
      * connect as the default user. */

@@ -86,6 +86,13 @@ int pawli_url_take_duration(struct pawli_url *url, const char *name, int64_t *va
  * strings from @url. The caller validates ranges. Returns 0, PAWL_EURL or PAWL_EINVAL. */
 int pawli_url_apply_options(struct pawli_url *url, struct pawl_client_options *opts);
 
+/* True if @opts has a password that is not empty, or a source of one. */
+bool pawli_login_has_secret(const struct pawl_client_options *opts);
+/* An empty user name or password counts as not set, because applications ship settings such as
+ * REDIS_PASSWORD="". So this function removes an empty password from @opts, unless it is the only
+ * password of a named user. Returns false if a named user has no password at all. */
+bool pawli_login_resolve_empty(struct pawl_client_options *opts);
+
 /* True for a Unix socket or a loopback address. */
 bool pawli_endpoint_is_local(const struct pawli_endpoint *endpoint);
 /* True if every endpoint is local. */

@@ -9,16 +9,16 @@
 
 #include <pawl.h>
 
+#include "util/hex.h"
 #include "util/random.h"
 
 void pawli_detached_format(const char *hold_id, int64_t min_hold_ms, const char *name,
                            const char *owner, char *text, size_t size)
 {
-    size_t at = (size_t)snprintf(text, size, "pawl1.%s.%" PRId64 ".", hold_id, min_hold_ms);
+    char *end = text + snprintf(text, size, "pawl1.%s.%" PRId64 ".", hold_id, min_hold_ms);
 
-    for (size_t i = 0; name[i] != '\0'; i++)
-        at += (size_t)snprintf(text + at, size - at, "%02x", (unsigned char)name[i]);
-    (void)snprintf(text + at, size - at, ".%s", owner);
+    end = pawli_hex_encode(end, name, strlen(name));
+    (void)snprintf(end, size - (size_t)(end - text), ".%s", owner);
 }
 
 bool pawli_detached_parse(const char *text, struct pawli_detached *ret)
@@ -31,15 +31,11 @@ bool pawli_detached_parse(const char *text, struct pawli_detached *ret)
         at == 0 || strlen(ret->hold_id) != PAWLI_ID_LEN)
         return false;
     text += at;
-    digits = strspn(text, "0123456789abcdef");
+    digits = strspn(text, PAWLI_HEX_DIGITS);
     ret->name_len = digits / 2;
     if (digits % 2 != 0 || ret->name_len > sizeof ret->name || text[digits] != '.')
         return false;
-    for (size_t i = 0; i < ret->name_len; i++) {
-        const char pair[] = { text[2 * i], text[2 * i + 1], '\0' };
-
-        ret->name[i] = (unsigned char)strtoul(pair, NULL, 16);
-    }
+    pawli_hex_decode(ret->name, text, ret->name_len);
     ret->min_hold_ms = strtoll(min_hold, NULL, 10);
     ret->owner = text + digits + 1;
     return ret->min_hold_ms <= PAWL_MAX_HOLD_MAX_MS;

@@ -5,20 +5,10 @@
 #include <stdint.h>
 
 #include "platform/platform.h"
+#include "util/hex.h"
 #include "util/invariant.h"
 
 #define ID_BYTES (PAWLI_ID_LEN / 2)
-
-static void format_id(const unsigned char *bytes, char *ret_id)
-{
-    static const char digits[] = "0123456789abcdef";
-
-    for (size_t i = 0; i < ID_BYTES; i++) {
-        ret_id[2 * i] = digits[bytes[i] >> 4];
-        ret_id[2 * i + 1] = digits[bytes[i] & 15];
-    }
-    ret_id[PAWLI_ID_LEN] = '\0';
-}
 
 int pawli_random_id(char ret_id[PAWLI_ID_LEN + 1])
 {
@@ -26,7 +16,7 @@ int pawli_random_id(char ret_id[PAWLI_ID_LEN + 1])
     int rc = pawli_random_bytes(bytes, sizeof bytes);
 
     if (rc == 0)
-        format_id(bytes, ret_id);
+        (void)pawli_hex_encode(ret_id, bytes, ID_BYTES);
     return rc;
 }
 
@@ -37,8 +27,8 @@ int pawli_random_two_ids(char ret_a[PAWLI_ID_LEN + 1], char ret_b[PAWLI_ID_LEN +
 
     if (rc < 0)
         return rc;
-    format_id(bytes, ret_a);
-    format_id(bytes + ID_BYTES, ret_b);
+    (void)pawli_hex_encode(ret_a, bytes, ID_BYTES);
+    (void)pawli_hex_encode(ret_b, bytes + ID_BYTES, ID_BYTES);
     return 0;
 }
 

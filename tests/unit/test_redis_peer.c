@@ -572,6 +572,9 @@ static void handshake_failures_are_explained(void **state)
           NULL }, /* no time */
         { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n$19\r\nredis_mode:sentinel\r\n", PAWL_EADDRESS,
           "a Sentinel", NULL },
+        /* Valkey's label, after another one with the same ending. */
+        { "+OK\r\n-ERR\r\n-ERR\r\n-ERR\r\n$34\r\nother_mode:x\r\nserver_mode:sentinel\r\n",
+          PAWL_EADDRESS, "a Sentinel", NULL },
         { NAME_AND_TIME "*1\r\n$8\r\nsentinel\r\n", PAWL_EADDRESS, "Sentinel", NULL },
         { NAME_AND_TIME PRIMARY "$19\r\nredis_version:5.0.7\r\n", PAWL_EVERSION,
           "5.0.7\"; Sentinel and Cluster need Redis 6.0", NULL },

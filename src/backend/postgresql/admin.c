@@ -21,6 +21,7 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/glob.h"
+#include "util/hex.h"
 #include "util/list.h"
 #include "util/printable.h"
 
@@ -152,7 +153,7 @@ int pawli_pg_list(struct pawli_admin *admin, struct pawli_scan *scan)
     struct session s;
     int rc = session_open(&s, admin);
 
-    (void)pawli_pg_hex(hex_prefix, prefix, strlen(prefix));
+    (void)pawli_hex_encode(hex_prefix, prefix, strlen(prefix));
     while (rc == 0 && s.has_table && n_names == PAGE_NAMES && !scan->truncated) {
         rc = run_statement(
             &s,

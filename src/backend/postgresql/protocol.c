@@ -15,39 +15,23 @@
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/buf.h"
+#include "util/hex.h"
 #include "util/printable.h"
 #include "util/random.h"
 
-#define HEX_DIGITS "0123456789abcdef"
 /* The prefix \x of a bytea, escaped for a row literal and again for an array literal. */
 #define BYTEA "\\\\\\\\x"
 #define REQUEST_SIZE 256 /* buffer size for a request, not counting its lock name and value */
 #define NUMBER_MAX (INT64_C(1) << 53)
 
-char *pawli_pg_hex(char *out, const char *data, size_t len)
-{
-    for (size_t i = 0; i < len; i++) {
-        *out++ = HEX_DIGITS[(unsigned char)data[i] >> 4];
-        *out++ = HEX_DIGITS[data[i] & 0xf];
-    }
-    *out = '\0';
-    return out;
-}
-
-static int digit_value(char digit)
-{
-    return digit <= '9' ? digit - '0' : digit - 'a' + 10;
-}
-
 bool pawli_pg_unhex(char *text, size_t *ret_len)
 {
-    size_t n_digits = strspn(text, HEX_DIGITS);
+    size_t n_digits = strspn(text, PAWLI_HEX_DIGITS);
 
     if (text[n_digits] != '\0' || n_digits % 2 != 0)
         return false;
     *ret_len = n_digits / 2;
-    for (size_t i = 0; i < *ret_len; i++)
-        text[i] = (char)(digit_value(text[2 * i]) << 4 | digit_value(text[2 * i + 1]));
+    pawli_hex_decode(text, text, *ret_len);
     text[*ret_len] = '\0';
     return true;
 }
@@ -89,13 +73,13 @@ bool pawli_pg_format_request(struct pawli_buf *out, const struct pawli_ordered_r
     pawli_entry_set_mode(&written);
 
     end = stpcpy(stpcpy(stpcpy(start, "\"("), op_name(request)), "," BYTEA);
-    end = pawli_pg_hex(end, request->name->text, request->name->len);
+    end = pawli_hex_encode(end, request->name->text, request->name->len);
     end +=
         snprintf(end, REQUEST_SIZE - 64,
                  ",%" PRId64 ",%c,%.*s,%" PRId64 ",%" PRId64 ",%" PRId64 ",%d,%d," BYTEA, min_token,
                  request->wants_list ? 't' : 'f', PAWLI_ID_LEN, id, request->entry.created,
                  request->entry.version, request->lease_ms, (int)written.mode, written.limit);
-    end = stpcpy(pawli_pg_hex(end, written.value, value_len), ",");
+    end = stpcpy(pawli_hex_encode(end, written.value, value_len), ",");
     if (request->timeout_ns != 0 && request->timeout_ns != PAWLI_NEVER) {
         int64_t left_ns = MAX(request->timeout_ns - now_ns, 0);
 
@@ -125,7 +109,7 @@ static bool read_key(char **fields, struct pawli_entry *entry)
 {
     const char *id = strsep(fields, " ");
 
-    if (id == NULL || strlen(id) != PAWLI_ID_LEN || strspn(id, HEX_DIGITS) != PAWLI_ID_LEN ||
+    if (id == NULL || strlen(id) != PAWLI_ID_LEN || strspn(id, PAWLI_HEX_DIGITS) != PAWLI_ID_LEN ||
         !read_number(fields, NUMBER_MAX, &entry->created) || entry->created == 0)
         return false;
     memcpy(entry->key, id, PAWLI_ID_LEN + 1);

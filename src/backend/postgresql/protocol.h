@@ -63,8 +63,6 @@ bool pawli_pg_parse_header(char *line, struct pawli_pg_header *ret_header);
 int pawli_pg_parse_reply(char *line, struct pawli_buf *storage, struct pawli_pg_reply *ret_reply);
 bool pawli_pg_parse_notification(char *payload, struct pawli_pg_notification *ret_notification);
 
-/* Encodes `data` as 2 * len hexadecimal digits and a NUL. Returns the position of the NUL. */
-char *pawli_pg_hex(char *out, const char *data, size_t len);
 /* Decodes in place and appends a NUL. Returns false if the text is not hexadecimal. */
 bool pawli_pg_unhex(char *text, size_t *ret_len);
 

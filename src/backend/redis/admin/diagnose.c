@@ -15,6 +15,7 @@
 #include "backend/redis/admin/admin.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/node/barrier.h"
+#include "backend/redis/node/info.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
@@ -66,10 +67,9 @@ struct server {
 /* Returns the rest of the INFO line that starts with `prefix`, or "". */
 static const char *info_text(const struct server *s, const char *prefix)
 {
-    for (const char *line = s->info; line < s->info + s->info_len; line += strlen(line) + 1)
-        if (strncmp(line, prefix, strlen(prefix)) == 0)
-            return line + strlen(prefix);
-    return "";
+    const char *text = pawli_info_find(s->info, s->info_len, prefix);
+
+    return text != NULL ? text : "";
 }
 
 static long long parse_number(const char *text)
@@ -278,17 +278,18 @@ static void check_replication(struct server *s)
 static void check_cluster(struct server *s)
 {
     const char *fix = N_("run redis-cli --cluster check");
-    const char *state, *slots_ok, *coverage;
+    const redisReply *state;
+    const char *slots_ok, *coverage;
 
     if (!s->is_cluster || s->session.is_sharded)
         return;
-    state = SEND(s, "CLUSTER", "INFO")->str;
-    slots_ok = strstr(state, "cluster_slots_ok:");
+    state = SEND(s, "CLUSTER", "INFO");
+    slots_ok = pawli_info_find(state->str, state->len, "cluster_slots_ok:");
     if (slots_ok == NULL) {
         pawli_report_unverified(s->report, "cluster", "CLUSTER INFO");
     } else {
-        long long n_served =
-            strstr(state, "cluster_state:ok") == NULL ? 0 : parse_number(strchr(slots_ok, ':') + 1);
+        bool is_up = pawli_info_find(state->str, state->len, "cluster_state:ok") != NULL;
+        long long n_served = is_up ? parse_number(slots_ok) : 0;
 
         REPORT(s, n_served == PAWLI_SLOTS ? OK : FAIL, "cluster", fix,
                N_("the cluster serves %s of 16384 hash slots"), PAWLI_DECIMAL(n_served));

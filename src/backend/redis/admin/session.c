@@ -16,6 +16,7 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/lock/store.h"
+#include "backend/redis/node/info.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/node/replicas.h"

@@ -10,6 +10,7 @@
 
 #include <pawl.h>
 
+#include "backend/redis/node/info.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/protocol/format.h"

@@ -20,6 +20,7 @@
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/conn/resp.h"
+#include "backend/redis/node/info.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/node/shards.h"

@@ -21,6 +21,7 @@
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/conn/resp.h"
+#include "backend/redis/node/info.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/protocol/format.h"
@@ -40,7 +41,6 @@
 #include "util/instant.h"
 #include "util/list.h"
 #include "util/printable.h"
-#include "util/text.h"
 #include "util/timers.h"
 
 #define POLL_NS (500 * PAWLI_NS_PER_MS)
@@ -881,7 +881,7 @@ static bool take_copy(struct pawli_url *url, const char *name, const char **ret_
 static int take_sentinel_options(struct service *service, struct pawli_url *url)
 {
     struct pawl_client_options *opts = &service->sentinel_opts;
-    bool copied, has_user;
+    bool copied, is_complete;
     int n_passwords;
 
     *opts = *service->config.opts;
@@ -895,16 +895,10 @@ static int take_sentinel_options(struct service *service, struct pawli_url *url)
      * opened, when the URL is still valid. */
     opts->password = pawli_url_take(url, "sentinel_password");
     opts->password_env = pawli_url_take(url, "sentinel_password_env");
+    is_complete = pawli_login_resolve_empty(opts);
     n_passwords =
         (opts->password != NULL) + (opts->password_env != NULL) + (opts->password_file != NULL);
-    /* As for the data servers, an empty user name or password counts as not set. Only a user that
-     * was given no other password logs in with the empty one. */
-    has_user = opts->username != NULL && !pawli_text_is_empty(opts->username);
-    if (pawli_text_is_empty(opts->password) && (!has_user || n_passwords > 1)) {
-        opts->password = NULL;
-        n_passwords--;
-    }
-    if (n_passwords > 1 || (n_passwords == 0 && has_user))
+    if (!is_complete || n_passwords > 1)
         return pawli_url_error("give exactly one of sentinel_password, sentinel_password_file and "
                                "sentinel_password_env");
     service->shares_password = url->separator == ',' && n_passwords == 0;
