@@ -1,7 +1,7 @@
 # Code shared by pawl's programs. Private and not installed. Include it as "support/NAME.h".
-# It includes two modules of libpawl, so that the programs read text exactly as the library does.
+# It includes some modules of libpawl, so that the programs handle text exactly as the library does.
 support_lib = static_library('support', 'config.c', 'duration.c',
-  '../src/util/duration.c', '../src/util/utf8.c',
+  '../src/util/duration.c', '../src/util/hex.c', '../src/util/utf8.c',
   include_directories: [include_directories('..'), inc_internal])
 support_dep = declare_dependency(
   link_with: support_lib,

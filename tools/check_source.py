@@ -55,7 +55,7 @@ PYTHON_LAYERS = [
 ]
 PROGRAMS = {"cli", "dashboard", "examples", "support"}
 # The modules of the library that support/meson.build compiles into the programs.
-SHARED_WITH_PROGRAMS = {"src/util/duration.h", "src/util/utf8.h"}
+SHARED_WITH_PROGRAMS = {"src/util/duration.h", "src/util/hex.h", "src/util/utf8.h"}
 STORE_NEUTRAL = {"core", "runtime", "engine", "api"}
 # Outside src/platform, the library includes only these headers in angle brackets.
 PORTABLE_HEADER = re.compile(

@@ -8,6 +8,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -20,6 +21,7 @@
 #include "output/format.h"
 #include "output/i18n.h"
 #include "output/printable.h"
+#include "src/util/hex.h"
 #include "sys/process.h"
 
 /* The inode numbers of the host's own PID and time namespaces, from linux/proc_ns.h. Any other
@@ -304,8 +306,7 @@ void json_set_name(json_t *object, const char *name, size_t name_len)
     set_text(object, "name", printable(name, name_len, text, sizeof text));
     if (strlen(text) == name_len && memcmp(text, name, name_len) == 0)
         return;
-    for (size_t i = 0; i < name_len && 2 * i + 2 < sizeof text; i++)
-        (void)snprintf(text + 2 * i, 3, "%02x", (unsigned char)name[i]);
+    (void)pawli_hex_encode(text, name, MIN(name_len, (sizeof text - 1) / 2));
     set_text(object, "name_hex", text);
 }
 

@@ -11,6 +11,7 @@
 
 #include "backend/admin.h"
 #include "backend/backend.h"
+#include "backend/url.h"
 #include "core/lock_name.h"
 #include "core/result.h"
 #include "engine/client.h"
@@ -306,8 +307,7 @@ static void check_encryption(const struct pawl_client *client, struct pawli_repo
 
 static bool has_login(const struct pawl_client_options *opts)
 {
-    return (opts->password != NULL && opts->password[0] != '\0') || opts->password_env != NULL ||
-           opts->password_file != NULL || opts->credentials != NULL || opts->cert_file != NULL;
+    return pawli_login_has_secret(opts) || opts->cert_file != NULL;
 }
 
 int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report **ret_report)

@@ -14,6 +14,7 @@
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/conn/resp.h"
+#include "backend/redis/node/info.h"
 #include "backend/redis/node/preflight.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"

@@ -9,6 +9,7 @@
 #include <pawl.h>
 
 #include "backend/redis/conn/connection.h"
+#include "backend/redis/node/info.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/preflight.h"
 #include "net/endpoint.h"
