@@ -31,6 +31,12 @@ local function server_time()
   return text + 0, text
 end
 
+-- Returns the value of a field of INFO or CLUSTER INFO, or nil if the field is missing.
+local function parse_field(info, name)
+  local _, colon = string.find(info, '\n' .. name .. ':', 1, true)
+  return colon and string.match(info, '^[%w-]+', colon + 1)
+end
+
 -- Selects from a batch of acquire.lua the request at first_index, and all later requests for the
 -- same lock. Returns two lists: their indexes in the batch, and their encoded holds. keys and args
 -- are KEYS and ARGV. key_stride is the number of keys per request, or 0 if all share their keys.

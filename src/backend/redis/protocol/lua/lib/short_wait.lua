@@ -39,16 +39,12 @@ local LEDGER_LINGER_MS = 60000
 -- be evicting at any time, so it counts as short of memory.
 local function parse_memory(memory, stats)
   if memory == '' then return true, true, 0 end
-  local function value_of(info, name)
-    local _, last = string.find(info, name, 1, true)
-    return last and string.match(info, '^[%w-]*', last + 1)
-  end
-  local policy = value_of(memory, 'maxmemory_policy:')
-  local limit = tonumber(value_of(memory, 'maxmemory:'))
+  local policy = parse_field(memory, 'maxmemory_policy')
+  local limit = tonumber(parse_field(memory, 'maxmemory'))
   local can_evict = policy ~= nil and policy ~= 'noeviction'
-  local is_short = can_evict and (limit or 0) > 0 and
-                   (tonumber(value_of(memory, 'used_memory:')) or 0) > limit * LEDGER_MEMORY_SHARE
-  return can_evict, is_short, tonumber(value_of(stats, 'evicted_keys:')) or 0
+  local used = tonumber(parse_field(memory, 'used_memory')) or 0
+  local is_short = can_evict and (limit or 0) > 0 and used > limit * LEDGER_MEMORY_SHARE
+  return can_evict, is_short, tonumber(parse_field(stats, 'evicted_keys')) or 0
 end
 
 -- Reads the fields that the top of this file lists. A time in the future is the result of a

@@ -10,12 +10,6 @@
 -- ahead of the old primary's. If it is ahead by more than this, the recovery period is not skipped.
 local MAX_CLOCK_LEAD_US = MAX_CLOCK_SKEW_MS * 1000
 
--- Returns the alphanumeric value of a field of INFO or CLUSTER INFO, or nil if the field is
--- missing.
-local function parse_field(info, name)
-  return string.match(info, '\n' .. name .. ':(%w+)')
-end
-
 -- Returns whether INFO commandstats covers the whole life of the process. After CONFIG RESETSTAT,
 -- it can no longer prove that there was no forced failover or key migration.
 local function has_all_statistics(commandstats)
