@@ -79,7 +79,7 @@ enum pawli_ordered_op {
     PAWLI_ORDERED_READ,
     /* Returns the lock's entries in queue order, including those that other libraries wrote. If
      * they all hold the lock and one more could join, a list without wants_details or only_holders
-     * may begin at any entry up to the caller's own. */
+     * may begin at the caller's own entry. If the caller has none, any one entry is enough. */
     PAWLI_ORDERED_LIST,
     /* Appends an entry with the request's `id`, `value` and `lease_ms`, and with the mode and limit
      * of `entry`. Returns the new entry in `entry`. After an error, the recipe looks for the id

@@ -1,5 +1,5 @@
 -- Turns the schema into one that an earlier release has installed. Do not edit the routines.
-DROP FUNCTION pawl.has_room;
+DROP FUNCTION pawl.has_room, pawl.serve_request, pawl.find_new_holders;
 
 CREATE OR REPLACE FUNCTION pawl.read_queue(r pawl.request_v1, b pawl.batch, expires_rows boolean)
 RETURNS text LANGUAGE plpgsql AS $$

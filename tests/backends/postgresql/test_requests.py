@@ -330,11 +330,12 @@ def test_requests_read_few_rows_of_a_long_queue(one, kind):
 
 @pytest.mark.parametrize("kind", [SHARED, (2, 400)], ids=str)
 def test_joining_and_leaving_many_holders_reads_them_once(one, kind):
-    holders = [one.create(kind) for _ in range(300)]
+    for _ in range(300):
+        one.create(kind)
     replies = []
     rows_read = one.count_rows_read(lambda: replies.append(one.send("create", new_entry(kind))))
-    last, own = replies[0].entries
-    assert last.token == holders[-1].token and rows_read < 350
+    [own] = replies[0].entries
+    assert rows_read < 350
     assert one.count_rows_read(lambda: one.send("remove", own)) < 350
 
 
@@ -342,11 +343,12 @@ def test_joining_and_leaving_many_holders_reads_them_once(one, kind):
 @pytest.mark.parametrize("held", [SHARED, THREE_PERMITS], ids=str)
 def test_list_omits_holders_only_while_another_could_join(one, held, kind):
     queue = [one.create(held), one.create(held)]
-    assert tokens(one.queue()) == tokens(queue[1:])
-    assert tokens(one.send("list", queue[0]).entries) == tokens(queue)
+    assert tokens(one.queue()) == tokens(queue[:1])
+    for place, own in enumerate(queue):
+        assert tokens(one.send("list", own).entries) == tokens(queue[place:])
     *ahead, added = one.send("create", new_entry(kind)).entries
-    assert tokens(ahead) == tokens(queue[1:] if kind == held else queue)
-    assert tokens(one.queue()) == tokens([added] if kind == held == SHARED else [*queue, added])
+    assert tokens(ahead) == tokens([] if kind == held else queue)
+    assert tokens(one.queue()) == tokens(queue[:1] if kind == held == SHARED else [*queue, added])
     assert tokens(one.send("inspect", new_entry()).entries) == tokens([*queue, added])
 
 

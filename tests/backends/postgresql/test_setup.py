@@ -151,6 +151,17 @@ def test_routines_of_an_earlier_release_work_and_are_no_damage(server, job):
     assert findings(app)["schema"]["severity"] == "fail"
 
 
+def test_schema_keeps_the_routine_bodies_of_an_earlier_release(server):
+    """Its doctor and dashboard look for each body, under any name, and fail if one is missing."""
+    bodies = (
+        "SELECT string_agg(md5(prosrc), ' ') FROM pg_proc WHERE pronamespace = 'pawl'::regnamespace"
+    )
+    server.sql(SCRIPT.read_text() + Path(__file__).with_name("earlier_routines.sql").read_text())
+    earlier = set(server.sql(bodies).split())
+    pawl(server, "init", code=0)
+    assert earlier < set(server.sql(bodies).split())
+
+
 def test_usage_of_the_schema_does_not_allow_locking(server):
     """pg_read_all_data gives that to users who should only read."""
     try_lock(server, code=0)

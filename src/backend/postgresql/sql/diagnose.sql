@@ -17,10 +17,10 @@ SELECT
      FROM unnest('{entry, state, epoch, bound, counter, flush_marker, entry_pkey, entry_owner,
                    bound_latest, epoch_latest, request_v1, batch}'::text[]) name
      WHERE name NOT IN (TABLE relations) LIMIT 1) AS missing,
-    -- An earlier release has other bodies for two routines, and lacks the one that they call today.
-    -- They are only slower with many holders, so `pawl doctor` must not report them as damage.
+    -- An earlier release lacks the shortcuts for many holders, and has the general routines under
+    -- their names. That is only slower, so `pawl doctor` must not report it as damage.
     (SELECT 'pawl.read_queue() pawl.new_holders() pawl.has_room()' FROM pg_proc
-     WHERE pronamespace = to_regnamespace('pawl')
+     WHERE pronamespace = to_regnamespace('pawl') AND proname IN ('read_queue', 'new_holders')
        AND encode(sha256(convert_to(replace(prosrc, E'\r', ''), 'UTF8')), 'hex') IN (
            '0eac469bd2e9bfcacf1c5d32779ed4643547eeea297124b7c304de6a4e227a34',
            'd7dbbee65beced39ca95d31cd7c6c27d61032f234058e8344499c42fe0a3206e')

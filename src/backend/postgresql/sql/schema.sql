@@ -28,7 +28,8 @@
 --    would give it the lock, before anybody can see that grant. Only an operator may do otherwise.
 --
 -- Clients call only the routines whose names end in a version. A later release adds new ones beside
--- them, so that old and new clients can run together.
+-- them, so that old and new clients can run together. It may rename other routines, but never
+-- changes a body: an old dashboard looks for each body, and raises a critical alert if one is gone.
 
 BEGIN ISOLATION LEVEL READ COMMITTED;
 SET LOCAL client_min_messages = warning;
@@ -591,9 +592,9 @@ BEGIN
     PERFORM pawl.commit_durably();
 END $$;
 
--- Formats a list of the queue: the rows from r.min_token up to list_end, and the caller's own row.
--- One exclusive placeholder with version 0 stands for the rows from list_end on. It shows one second
--- of remaining time, so that the client then lists again, in case one of those rows has expired.
+-- Formats a list of the queue: the rows before list_end, and the caller's own row. One exclusive
+-- placeholder with version 0 stands for all omitted rows. It shows one second of remaining time, so
+-- that the client then lists again, in case an omitted row has expired.
 CREATE OR REPLACE FUNCTION pawl.format_list(r pawl.request_v1, b pawl.batch, list_end bigint,
                                             own pawl.entry)
 RETURNS text LANGUAGE plpgsql AS $$
@@ -639,12 +640,12 @@ END $$;
 
 -- Runs a read, list, inspect or create request, and returns its reply. With expires_rows, it first
 -- deletes the lock's expired rows if it meets one.
-CREATE OR REPLACE FUNCTION pawl.read_queue(r pawl.request_v1, b pawl.batch, expires_rows boolean)
+CREATE OR REPLACE FUNCTION pawl.serve_request(r pawl.request_v1, b pawl.batch,
+                                              expires_rows boolean)
 RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     front       pawl.entry;
     own         pawl.entry;
-    listed      pawl.request_v1; -- the request, with the token at which its list begins
     list_end    bigint;
     last_token  bigint;
     has_expired boolean;
@@ -655,26 +656,10 @@ BEGIN
     IF FOUND THEN
         r.min_token := front.token;
         own := pawl.find_owner(front, r.id);
-        IF r.op = 'create' OR r.op = 'list' AND front.mode <> 0 THEN
-            SELECT token INTO last_token FROM pawl.entry
-            WHERE name = r.name AND token >= front.token ORDER BY token DESC LIMIT 1;
-        END IF;
         IF r.lists THEN
-            listed := r;
-            IF r.op = 'inspect' THEN
-                list_end := pawl.no_token();
-            -- If nobody waits, and a new row will not wait either, the last row tells the client as
-            -- much as all rows. Leave out the holders ahead of it, or ahead of the caller's own row.
-            ELSIF front.mode <> 0 AND front.token <> last_token
-                  AND (r.op = 'list' OR (r.mode, r.permits) = (front.mode, front.permits))
-                  AND pawl.has_room(front) THEN
-                listed.min_token := coalesce(own.token, last_token);
-                list_end := pawl.no_token();
-            ELSE
-                list_end := pawl.list_end(front);
-            END IF;
+            list_end := CASE r.op WHEN 'inspect' THEN pawl.no_token() ELSE pawl.list_end(front) END;
             has_expired := EXISTS (
-                SELECT FROM pawl.entry WHERE name = r.name AND token >= listed.min_token
+                SELECT FROM pawl.entry WHERE name = r.name AND token >= front.token
                 AND token < list_end AND expires_at <= b.expired_until);
         END IF;
         IF expires_rows AND (has_expired OR own.expires_at <= b.expired_until) THEN
@@ -699,7 +684,11 @@ BEGIN
             unused := pg_try_advisory_lock(1885435758, hashtext(b.channel));
         END IF;
         IF r.lists THEN
-            list := pawl.format_list(listed, b, list_end, own);
+            list := pawl.format_list(r, b, list_end, own);
+        END IF;
+        IF r.op = 'create' THEN
+            SELECT token INTO last_token FROM pawl.entry
+            WHERE name = r.name AND token >= front.token ORDER BY token DESC LIMIT 1;
         END IF;
     END IF;
 
@@ -722,6 +711,40 @@ BEGIN
         list := ';' || pawl.format_entry(own, b, true);
     END IF;
     RETURN concat('read ', r.min_token, list);
+END $$;
+
+-- Like pawl.serve_request(). But if nobody waits, and a new row would not wait either, one holder
+-- tells the client as much as all. The list then begins at the caller's own row. If the caller has
+-- none, the list is the first row alone.
+CREATE OR REPLACE FUNCTION pawl.read_queue(r pawl.request_v1, b pawl.batch, expires_rows boolean)
+RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    front pawl.entry;
+    own   pawl.entry;
+    reply text;
+BEGIN
+    IF r.lists AND (r.op = 'list' OR r.op = 'create' AND r.mode <> 0) THEN
+        SELECT * INTO front FROM pawl.first_row(r.name, r.min_token);
+    END IF;
+    IF (front.mode <> 0 AND front.expires_at > b.expired_until
+        AND (r.op = 'list' OR (r.mode, r.permits) = (front.mode, front.permits))) IS NOT TRUE THEN
+        RETURN pawl.serve_request(r, b, expires_rows);
+    END IF;
+    r.min_token := front.token;
+    r.lists := NOT pawl.has_room(front);
+    IF r.lists OR r.op = 'create' THEN
+        RETURN pawl.serve_request(r, b, expires_rows);
+    END IF;
+
+    reply := pawl.serve_request(r, b, expires_rows);
+    own := pawl.find_owner(front, r.id);
+    IF own.token IS NULL THEN
+        RETURN reply || ';' || pawl.format_entry(front, b, false);
+    END IF;
+    -- The rows behind the caller's may belong to other waiters of its client.
+    r.min_token := own.token + 1;
+    RETURN CASE WHEN reply NOT LIKE 'read %' THEN reply
+                ELSE concat(reply, pawl.format_list(r, b, pawl.no_token(), own)) END;
 END $$;
 
 -- Lists the holders of a lock for a client's admission control. The result never grants a lock, so
@@ -796,7 +819,7 @@ END $$;
 
 -- Returns the rows that hold the lock now that the row `deleted` is gone, and did not hold it
 -- before. `front` is the first row that is left.
-CREATE OR REPLACE FUNCTION pawl.new_holders(deleted pawl.entry, front pawl.entry)
+CREATE OR REPLACE FUNCTION pawl.find_new_holders(deleted pawl.entry, front pawl.entry)
 RETURNS pawl.entry[] LANGUAGE plpgsql AS $$
 DECLARE
     is_same_kind boolean;
@@ -810,18 +833,26 @@ BEGIN
         RETURN NULL;
     END IF;
     -- If a semaphore's holder has left, only the row that moves up to the last permit is new.
-    -- Counting the rows is the fastest way to find that there is no such row.
-    IF is_same_kind AND NOT EXISTS (
-        SELECT FROM pawl.entry WHERE name = front.name AND token >= front.token
-        OFFSET front.permits - 1) THEN
-        RETURN NULL;
-    END IF;
     last_holder := pawl.last_holder(front);
     RETURN ARRAY(SELECT e FROM (
                      SELECT e FROM pawl.entry e
                      WHERE name = front.name AND token BETWEEN front.token AND last_holder
                      ORDER BY token OFFSET CASE WHEN is_same_kind THEN front.permits - 1 END) holders
                  WHERE (e).token > deleted.token);
+END $$;
+
+-- Like pawl.find_new_holders(), but faster if a permit was released and nobody waits for it.
+CREATE OR REPLACE FUNCTION pawl.new_holders(deleted pawl.entry, front pawl.entry)
+RETURNS pawl.entry[] LANGUAGE plpgsql AS $$
+BEGIN
+    IF front.mode = 2 AND deleted.permits = front.permits THEN
+        PERFORM FROM pawl.entry WHERE name = front.name AND token >= front.token
+        OFFSET front.permits - 1 LIMIT 1;
+        IF NOT FOUND THEN
+            RETURN NULL;
+        END IF;
+    END IF;
+    RETURN pawl.find_new_holders(deleted, front);
 END $$;
 
 -- Returns whether all clients in a row's list of channels have lost their connections. From its
