@@ -10,6 +10,7 @@ const SEVERITIES = ["fail", "warn", "info", "ok", "skipped"];
 const $ = id => document.getElementById(id);
 let offset = 0;
 let shown = null; // the reply that the list shows, with the time of its arrival
+let visibleSince = 0; // a hidden tab sends no requests, so it cannot miss a reply
 let shownName = null; // the lock whose details are open
 
 /** Creates an element from "tag.class.class". */
@@ -116,7 +117,7 @@ function showAge() {
   const silence = Date.now() - shown.received, age = duration(shown.age_ms + silence);
   const isStale = shown.has_failed || silence > STALE_MS;
   $("main").classList.toggle("stale", isStale);
-  $("stale").hidden = !isStale;
+  $("stale").hidden = !isStale || document.hidden || Date.now() - visibleSince <= STALE_MS;
   patch($("status"), isStale ? badge("fail", t("Stale: updated %s ago", age))
     : isInDoubt(shown) ? badge("warn", t("No locks found %s ago", age))
     : badge("ok", t("Updated %s ago", age)));
@@ -357,6 +358,11 @@ $("main").onclick = event => {
 window.onhashchange = () => {
   linkLanguage();
   refresh();
+};
+document.onvisibilitychange = () => {
+  visibleSince = Date.now();
+  showAge();
+  if (!document.hidden) refresh();
 };
 linkLanguage();
 setInterval(showAge, POLL_MS / 4);

@@ -35,6 +35,12 @@ NAMES = {
     "订单：一\u3000二": "订单：一\u3000二",
 }
 UNTRANSLATED_TERMS = ("Fencing token", "Redis ", "Valkey ", "maxmemory-policy ")
+# Headless Chromium never hides a page. Returns whether the page then reports a lack of replies.
+SET_HIDDEN = """
+Object.defineProperty(document, "hidden", { value: arguments[0], configurable: true });
+document.dispatchEvent(new Event("visibilitychange"));
+return document.getElementById("stale").checkVisibility();
+"""
 # Returns the texts whose contrast is below the 4.5 of WCAG AA, and how many were measured.
 CONTRAST = """
 const canvas = new OffscreenCanvas(1, 1).getContext("2d", { willReadFrequently: true });
@@ -146,7 +152,7 @@ def test_missing_folder_is_an_error(server: type, page: Page, tmp_path: Path) ->
         assert not page.is_green() and not any(folder.iterdir())
         pawl(url, "run", "k", "--", "true", code=0)
         page.shows("#locks", "No locks are held", "当前没有被持有的锁")
-        assert page.is_green()
+        until(page.is_green)
 
 
 def test_wrong_prefix_or_pattern_does_not_look_healthy(
@@ -172,6 +178,11 @@ def test_old_list_says_its_age(
     with server(tmp_path, redis.url) as board, Proxy(board.port) as network:
         page.open(board, network.port)
         page.shows("#locks", "lock:1")
+        # A tab in the background sends no requests. Its list gets old, but nothing has failed.
+        page.run(SET_HIDDEN, True)
+        page.shows("#status", "Stale", "已过时")
+        assert not page.run(SET_HIDDEN, False)
+        until(page.is_green)
         network.partitioned = True
         page.shows("#status", "Stale", "已过时")
         page.shows("#stale", "out of date", "已过时")
