@@ -49,9 +49,10 @@ def test_services_stop_and_restart_with_their_data(name, tmp_path):
     for is_restart in (False, True):
         with running(tmp_path, "--store", name) as port:
             processes = pids(tmp_path).values()
+            # Before any order: a missing lock folder would be an error.
+            await_true(lambda: fetch(port + 4, "/api/locks")[0] == 200, "the dashboard")
             assert bool(submit(port, "1001").get("duplicate")) == is_restart
             assert all(submit(port + number, "1001")["duplicate"] for number in (1, 2, 3))
-            await_true(lambda: fetch(port + 4, "/api/locks")[0] == 200, "the dashboard")
         assert not any(map(alive, processes))
 
 
