@@ -1,5 +1,4 @@
 using System.Buffers;
-using System.Diagnostics;
 using System.IO.Pipelines;
 using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.DependencyInjection;
@@ -18,24 +17,53 @@ public sealed class FlushTests
         using var redis = new RedisServer();
         await using var app = await WebApp.StartAsync(services =>
             services.AddPawl(redis.Url + "?recovery_period=0", options => options.WaitTimeout = Long));
-        var sincePause = new Stopwatch();
-        app.Work.Run = (http, ct) =>
-        {
-            sincePause.Restart();
-            redis.Send($"CLIENT PAUSE {Short.TotalMilliseconds}"); // delays the release
-            return http.Response.WriteAsJsonAsync("done", ct);
-        };
         // The first request is slow anyway, because its code is being compiled.
-        Assert.Equal((200, "\"done\""), await app.PostAsync($"{style}/empty"));
+        Assert.Equal(200, (await app.PostAsync($"{style}/empty")).Item1);
+        using var written = new SemaphoreSlim(0);
+        app.Work.Run = async (http, ct) =>
+        {
+            redis.Send("CLIENT PAUSE 120000 WRITE"); // delays the release
+            await http.Response.WriteAsJsonAsync("done", ct);
+            written.Release();
+        };
 
         // An idle thread can flush before the pipeline has ended, so this need not hold for every request.
         await Eventually(async () =>
         {
-            using var response = await ReadHeadersAsync(app, style);
-            var followsRelease = sincePause.Elapsed >= Short * 0.9;
+            var headers = ReadHeadersAsync(app, style);
+            Assert.True(await written.WaitAsync(Long));
+            await Task.Delay(Short / 10);
+            var followsRelease = !headers.IsCompleted;
+            redis.Send("CLIENT UNPAUSE");
+            using var response = await headers;
             Assert.Equal((200, "\"done\""), await WebApp.ReadAsync(response));
             return followsRelease;
         });
+    }
+
+    [Theory, MemberData(nameof(Styles))]
+    public async Task AFlushedBodyDoesNotWaitForASlowRelease(string style)
+    {
+        using var redis = new RedisServer();
+        await using var app = await WebApp.StartAsync(services =>
+            services.AddPawl(redis.Url + "?recovery_period=0&release_timeout=60s&reply_timeout=60s", options => options.Lease = Long * 10));
+        Assert.Equal(200, (await app.PostAsync($"{style}/empty")).Item1);
+        app.Work.Run = (http, ct) =>
+        {
+            redis.Send("CLIENT PAUSE 120000 WRITE");
+            return http.Response.WriteAsync("done", ct);
+        };
+        // Repeat, because an idle thread can flush before the pipeline has ended.
+        for (var i = 0; i < 5; i++)
+        {
+            using var response = await ReadHeadersAsync(app, style);
+            await using var body = await response.Content.ReadAsStreamAsync();
+            await body.ReadExactlyAsync(new byte[4]).AsTask().WaitAsync(Long);
+            var end = body.ReadAsync(new byte[1]).AsTask();
+            Assert.False(end.IsCompleted);
+            redis.Send("CLIENT UNPAUSE");
+            Assert.Equal(0, await end.WaitAsync(Long));
+        }
     }
 
     [Theory]

@@ -8,13 +8,16 @@ namespace Pawl.AspNetCore;
 /// <remarks>
 /// A chunked response ends only after the release. If its body were sent before, the last chunk would need a second
 /// segment, which costs more than the rest of [Lock]. So this writer leaves the first flush to the thread pool, as
-/// Kestrel does with the socket write. If the pipeline ends before that work item runs, the flush follows the release.
+/// Kestrel does with the socket write. If the pipeline ends before that work item runs, the flush follows a quick release.
 /// A request that continues is not delayed: the work item flushes, or else the next use of the body does.
 /// </remarks>
 internal sealed class PostponingWriter(IHttpResponseFeature response, IHttpResponseBodyFeature server) : PipeWriter, IThreadPoolWorkItem
 {
     // A longer body must not skip the wait for a slow client.
     private const int MaxPostponedBytes = 16 * 1024;
+
+    // A release takes seconds if the store is down. A proxy that has received no byte by then may repeat the request.
+    private static readonly TimeSpan MaxWaitForRelease = TimeSpan.FromMilliseconds(50);
 
     private readonly PipeWriter writer = server.Writer;
     private readonly object stateLock = new();
@@ -80,17 +83,21 @@ internal sealed class PostponingWriter(IHttpResponseFeature response, IHttpRespo
         SendPostponed();
     }
 
-    /// <summary>Keeps the work item from flushing. Call it before the release, and <see cref="FinishAsync"/> after.</summary>
+    /// <summary>Keeps the work item from flushing. Call it before the release starts.</summary>
     public void EndPipeline()
     {
         lock (stateLock)
             hasPipelineEnded = true;
     }
 
-    public Task FinishAsync()
+    /// <summary>Waits for the release and for a postponed flush, which starts early if the release is slow.</summary>
+    public async Task FinishAsync(Task release)
     {
+        if (isPostponed)
+            await release.WaitAsync(MaxWaitForRelease).ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
         StopPostponing();
-        return postponedFlush;
+        await release;
+        await postponedFlush;
     }
 
     void IThreadPoolWorkItem.Execute()
