@@ -177,9 +177,9 @@ json_t *command_json(const struct pawl_lock_info *lock, const struct pawl_owner_
     /* An argument ends at a NUL, so the command would break the lock with the shorter name. */
     if (strlen(lock->name) != lock->name_len)
         return json_string("");
-    return json_sprintf("%s %s%s%s %s%s", parts.before, break_words(lock, holder, words),
-                        parts.options, lock->name[0] == '-' ? " --" : "",
-                        shell_word(lock->name, quoted), parts.after);
+    return json_sprintf("%s %s%s%s%s%s", parts.before, break_words(lock, holder, words),
+                        parts.options, name_separator(lock->name), shell_word(lock->name, quoted),
+                        parts.after);
 }
 
 json_t *command_variables_json(void)

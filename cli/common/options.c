@@ -224,22 +224,35 @@ static bool parse_command_line(int argc, char **argv, const char *shorts,
     return optind > next;
 }
 
+static bool may_be_address(const char *word)
+{
+    return strstr(word, "://") != NULL || strcasestr(word, "password=") != NULL;
+}
+
 /* Returns true if @word is clearly a store's URL or connection string. A plain "host:6379" does not
  * count, because it could also be a lock name. */
 static bool is_address(const char *word)
 {
     char redacted[1];
 
-    return (strstr(word, "://") != NULL || strcasestr(word, "password=") != NULL) &&
-           pawl_url_redact(word, 0, redacted, sizeof redacted) == PAWL_OK;
+    return may_be_address(word) && pawl_url_redact(word, 0, redacted, sizeof redacted) == PAWL_OK;
+}
+
+const char *name_separator(const char *name)
+{
+    return name[0] == '-' || may_be_address(name) ? " -- " : " ";
 }
 
 void options_parse(int argc, char **argv, const struct option_spec *own)
 {
+    int literal = 1; /* the first word after "--"; getopt_long() does not move those words */
+
+    while (literal < argc && strcmp(argv[literal - 1], "--") != 0)
+        literal++;
     (void)parse_command_line(argc, argv, ":" COMMON_LETTERS, own);
     /* Reject a store address that is given without --url. "pawl doctor URL" would otherwise check
      * the default store, and print the URL, including its password, as a lock name. */
-    for (int i = optind; i < argc; i++)
+    for (int i = optind; i < literal; i++)
         if (is_address(argv[i]))
             exit_usage(_("'%s' is the address of a store: write --url before it"),
                        format_url(argv[i]));
@@ -526,7 +539,7 @@ static const char *hint_options(void)
 
 const char *hint_command(const char *command, const char *name)
 {
-    return format_text("pawl %s%s%s %s", command, hint_options(), name[0] == '-' ? " --" : "",
+    return format_text("pawl %s%s%s%s", command, hint_options(), name_separator(name),
                        format_shell_word(name));
 }
 

@@ -498,3 +498,11 @@ def test_an_address_is_not_taken_for_a_lock_name(redis, command):
 def test_help_and_error_name_the_system_config_file():
     for text in (pawl(None, "--help").out, pawl(None, "ls").err):
         assert "/etc/pawl.conf" in text and "file:///" in text
+
+
+def test_a_name_after_two_dashes_may_look_like_an_address(redis):
+    name = "file:///srv/report.csv"
+    pawl(redis, "acquire", "--lease", "10m", "--", name, code=0)
+    assert f" -- {name}" in pawl(redis, "break", "--", name, code=USAGE).err  # the suggestion
+    done = pawl(redis, "show", "rediss://:secret77@other", "--", name, code=USAGE)
+    assert "is the address of a store" in done.err and "secret77" not in done.text, done

@@ -9,7 +9,7 @@ import threading
 from pathlib import Path
 
 import pytest
-from dashboard_servers import Dashboard, on_both_servers, paste, until
+from dashboard_servers import Dashboard, job, on_both_servers, paste, until
 
 import stores
 from pawl_cli import pawl
@@ -69,6 +69,18 @@ def test_folder_whose_name_needs_quotes(server: type, tmp_path: Path) -> None:
     url = (tmp_path / "it's  a folder").as_uri()
     with server(tmp_path, url) as board:
         assert_breaks(board, url, tmp_path)
+
+
+@on_both_servers
+@pytest.mark.parametrize("name", ["file:///srv/report.csv", "db:6379,Password=x"])
+def test_name_that_looks_like_an_address(
+    server: type, name: str, redis: RedisServer, tmp_path: Path
+) -> None:
+    with server(tmp_path, redis.url) as board, job(redis.url, name, "export") as holder:
+        holder.stdout.readline()
+        [lock] = until(lambda: board.api("locks")["locks"])
+        done = paste(lock["holders"][0]["break_command"], tmp_path)
+        assert done.returncode == 0 and b"is revoked" in done.stderr, done
 
 
 @pytest.mark.slow

@@ -51,7 +51,7 @@ internal sealed partial class BreakCommand
         if (!IsAvailable || info.Name.Contains('\0', StringComparison.Ordinal))
             return "";
         var target = info.IsForeign ? "--now --foreign" : $"--token {holder.FencingToken}";
-        return $"{before} break {target}{options}{(info.Name.StartsWith('-') ? " --" : "")} {ShellWord(info.NameBytes)}{after}";
+        return $"{before} break {target}{options}{(OptionOrAddress().IsMatch(info.Name) ? " --" : "")} {ShellWord(info.NameBytes)}{after}";
     }
 
     private static string Option(string name, string value) =>
@@ -68,6 +68,10 @@ internal sealed partial class BreakCommand
 
         static bool IsSafe(byte each) => char.IsAsciiLetterOrDigit((char)each) || "_-./:@%+=,"u8.Contains(each);
     }
+
+    // A lock name that the pawl command accepts only after "--".
+    [GeneratedRegex("^-|://|password=", RegexOptions.IgnoreCase | RegexOptions.CultureInvariant)]
+    private static partial Regex OptionOrAddress();
 
     // A parameter of an address, such as ca_file or sslkey, whose value is not an absolute path.
     [GeneratedRegex("""(file|cert|certificate|key|crl) *= *['"]?[^/'" ]""", RegexOptions.IgnoreCase | RegexOptions.CultureInvariant)]
