@@ -67,7 +67,10 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
             return;
         var corked = finished.Count > 1 ? client : null;
         corked?.Cork(true);
-        ThreadPool.UnsafeQueueUserWorkItem(new Batch([.. finished], corked), preferLocal: false);
+        var batch = new Batch([.. finished], corked);
+        // Queue the second work item now. If the pool has a backlog, it would otherwise wait for that a second time.
+        for (var i = 0; i < Math.Min(finished.Count, 2); i++)
+            ThreadPool.UnsafeQueueUserWorkItem(batch, preferLocal: false);
         finished.Clear();
     }
 
@@ -99,8 +102,8 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
         public void Execute()
         {
             var index = Interlocked.Increment(ref lastTaken);
-            // An awaiter can block this thread, so first ask for another one, which takes over the remaining calls.
-            if (calls.Length > 1 && index < calls.Length)
+            // An awaiter can block this thread, so one more work item must be queued, to take over the remaining calls.
+            if (index > 0 && index < calls.Length)
                 ThreadPool.UnsafeQueueUserWorkItem(this, preferLocal: false);
             // Start each awaiter with the pool's empty context. One that has suppressed the flow of its own context
             // would otherwise inherit the previous awaiter's AsyncLocal values, and with them its locks.
