@@ -6,7 +6,7 @@
 #include "backends.h"
 #include "platform/trust_store.h"
 
-#ifdef PAWL_WITH_LAZY_LIBPQ
+#ifdef PAWL_LAZY_LIBPQ
 /* libpawl.so contains the whole static library, and replaces this function. */
 __attribute__((weak))
 #endif

@@ -10,7 +10,7 @@ from cases import BUILD
 from pawl_cli import USAGE, environment, pawl
 
 pytestmark = pytest.mark.skipif(
-    "#define PAWL_WITH_LAZY_LIBPQ" not in Path(BUILD, "src/backends.h").read_text("utf-8"),
+    "#define PAWL_LAZY_LIBPQ" not in Path(BUILD, "src/backends.h").read_text("utf-8"),
     reason="this build links libpq",
 )
 
