@@ -4,6 +4,7 @@
 #include <signal.h>
 #include <stdbool.h>
 #include <sys/signalfd.h>
+#include <sys/wait.h>
 #include <unistd.h>
 
 #include "run/context.h"
@@ -39,11 +40,23 @@ bool job_control_is_duplicate(const struct job_control *control, const struct si
     return si->ssi_code == SI_KERNEL && getpgrp() == control->frontend_group;
 }
 
+/* Returns true if the frontend has been resumed since the job's last stop, but the job has not. */
+static bool needs_resuming(const struct job_control *control, pid_t job)
+{
+    siginfo_t change = { .si_pid = 0 };
+
+    (void)waitid(P_PID, (id_t)job, &change, WSTOPPED | WCONTINUED | WNOHANG | WNOWAIT);
+    return control->is_job_stopped && change.si_pid == 0 && control->n_open_stops == 0;
+}
+
 void job_control_forward_signal(const struct job_control *control, pid_t job, int sig,
                                 bool sent_to_group)
 {
     pid_t group = getpgid(job);
 
+    /* The shell sends SIGCONT to the job too. A late copy would undo the next Ctrl-Z. */
+    if (sig == SIGCONT && control->run->has_terminal && !needs_resuming(control, job))
+        return;
     if (!sent_to_group || group != control->frontend_group)
         (void)kill(group == job && (sent_to_group || sig == SIGCONT) ? -job : job, sig);
     /* Continue a stopped job, which could not handle the SIGTERM otherwise. */
@@ -51,8 +64,9 @@ void job_control_forward_signal(const struct job_control *control, pid_t job, in
         (void)kill(job, SIGCONT);
 }
 
-void job_control_on_job_continued(const struct job_control *control)
+void job_control_on_job_continued(struct job_control *control)
 {
+    control->is_job_stopped = false;
     if (control->run->has_terminal && getppid() == control->run->frontend)
         (void)kill(control->run->frontend, SIGCONT);
 }

@@ -13,6 +13,9 @@ struct job_control {
     const struct run *run;
     pid_t frontend_group; /* 0 if the group is in another PID namespace */
     int shell;            /* pidfd of the job-control shell, or -1 */
+    bool is_job_stopped;  /* according to the last waitpid() */
+    /* RUN_STOPPED messages that the frontend has not yet answered with RUN_RESUMED */
+    int n_open_stops;
 };
 
 /* Finds the shell, and moves the supervisor to its own process group where that is possible. */
@@ -29,7 +32,7 @@ void job_control_forward_signal(const struct job_control *control, pid_t job, in
                                 bool sent_to_group);
 
 /* Resumes the frontend too, because something other than the shell may have resumed the job. */
-void job_control_on_job_continued(const struct job_control *control);
+void job_control_on_job_continued(struct job_control *control);
 /* Call this when control->shell becomes readable. */
 void job_control_on_shell_exit(struct job_control *control);
 

@@ -116,6 +116,32 @@ def test_ctrl_z_fg_and_bg(redis, top):
         await_true(lambda: not held(redis), "free")
 
 
+def test_ctrl_z_is_not_undone_by_an_earlier_bg(redis, top):
+    """A slow supervisor gets the SIGCONT of bg after the job has been stopped again."""
+    with shell_on(redis) as shell:
+        shell.type(f"pawl run k -- sh -c 'echo $$ >{top}/ready; exec sleep 60'\n")
+        pid = int(await_text(f"{top}/ready"))
+        await_true(lambda: read_file(f"/proc/{pid}/comm") == "sleep\n", "sleeps")
+        supervisor = parent_of(pid)
+        frontend = parent_of(supervisor)
+        shell.type("\x1a")
+        shell.await_text("Stopped")
+        os.kill(supervisor, signal.SIGSTOP)
+        await_true(lambda: state_of(supervisor) == "T", "the supervisor lags")
+        shell.type("bg; fg\n")
+        await_true(lambda: os.tcgetpgrp(shell.fd) == os.getpgid(pid), "in the foreground")
+        await_true(lambda: state_of(pid) == state_of(frontend) == "S", "SIGCONT is on its way")
+        shell.type("\x1a")
+        await_true(lambda: state_of(pid) == "T", "stopped again")
+        os.kill(supervisor, signal.SIGCONT)
+        shell.await_text("Stopped")
+        assert state_of(pid) == "T"
+        os.kill(frontend, signal.SIGCONT)
+        await_true(lambda: state_of(pid) == "S", "a SIGCONT for pawl alone resumes the job")
+        os.kill(pid, signal.SIGKILL)
+        await_true(lambda: not held(redis), "free")
+
+
 def test_ctrl_z_and_bg_while_a_daemon_is_waited_for(redis, top):
     with shell_on(redis) as shell:
         shell.type(f"pawl run --leftover wait k -- sh -c 'sleep 60 & echo $! >{top}/pid'\n")
