@@ -245,7 +245,7 @@ def test_inherited_owner_is_used_only_while_it_holds_the_lock(redis, top):
         # The same name on another server is another lock.
         line = (
             '"$0" run --url "$1" k -- sleep 60 & while ! "$0" show --url "$1" k >$2; do :; '
-            'done; "$0" run -n --url "$1" k -- true'
+            'done; "$0" run -n --url "$1" k -- true; code=$?; kill $!; wait; exit $code'
         )
         done = pawl(redis, "run", "k", "--", "sh", "-c", line, PAWL, elsewhere.url, os.devnull)
         assert done.code == BUSY, done
