@@ -826,11 +826,11 @@ static void apply_error(struct contender *c, int error, const char *detail)
 /* Returns whether a write with this result may have taken effect, and so needs cleanup. If the
  * store's entries do not expire (ZooKeeper), a forgotten entry would block the lock for the rest of
  * the session. On such a store, every error that may have come from the server counts as a possible
- * write. */
+ * write, except its refusal over a quota. */
 static bool may_have_written(const struct contender *c, int result)
 {
     if (result == PAWL_ECONNECT || result == PAWL_ERESOLVE || result == PAWL_EAUTH ||
-        result == PAWL_EADDRESS)
+        result == PAWL_EADDRESS || result == PAWL_ENOSPACE)
         return false;
     return result == 0 || pawl_result_class(result) == PAWL_CLASS_INDETERMINATE ||
            !c->store->transport->entries_expire;

@@ -130,7 +130,7 @@ void pawli_zk_fail(struct pawli_zk_task *task, int rc)
     if (task->denied)
         task->fail(task, PAWL_ENOPERM,
                    "a ZooKeeper ACL denies the request; check the user name, password and chroot");
-    else if (task->is_over_quota)
+    else if (rc == QUOTA_EXCEEDED || (rc == ZNONODE && task->is_over_quota))
         task->fail(task, PAWL_ENOSPACE,
                    "a ZooKeeper quota is exceeded; see listquota for the chroot and its parents");
     else

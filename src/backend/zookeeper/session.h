@@ -76,7 +76,7 @@ struct pawli_zk_task {
     struct pawli_zk_session *session;
     int rc;             /* ZooKeeper's result for the latest reply */
     bool denied;        /* an ACL has denied one of the task's requests (ZNOAUTH) */
-    bool is_over_quota; /* a hard quota has refused one of them */
+    bool is_over_quota; /* a hard quota has refused one, such as a parent's creation */
     size_t n_pending;
     int64_t submitted_ns;
     struct pawli_list link;

@@ -625,7 +625,10 @@ def test_exceeded_quota_is_named_and_harms_no_held_lock(actor):
         client = actor(zk.url + "&command_timeout=10s")
         client.hold("a")
         assert "quota is exceeded" in try_lock(zk.url, "other", code=REFUSED).err
+        n_requests = store.members[0].traffic()[0]
         assert client.acquire("b", key="other", wait=0) == "PAWL_ENOSPACE"
+        assert store.members[0].traffic()[0] - n_requests < 60, "a refused try was repeated"
+        assert client.acquire("c", key="other", wait=1000) == "PAWL_ENOSPACE"
         assert client.release("a") == "PAWL_OK"
         await_true(lambda: try_lock(zk.url, "other").code == 0, "a lock within the quota")
 
