@@ -40,13 +40,18 @@ bool job_control_is_duplicate(const struct job_control *control, const struct si
     return si->ssi_code == SI_KERNEL && getpgrp() == control->frontend_group;
 }
 
-/* Returns true if the frontend has been resumed since the job's last stop, but the job has not. */
-static bool needs_resuming(const struct job_control *control, pid_t job)
+/* The job may get SIGTSTP from the terminal and SIGCONT from the shell, before the frontend's copy
+ * arrives here. Returns true if that copy could only undo a later Ctrl-Z or fg. */
+static bool is_outdated(const struct job_control *control, pid_t job, int sig)
 {
     siginfo_t change = { .si_pid = 0 };
 
+    if (!control->run->has_terminal || (sig != SIGTSTP && sig != SIGCONT))
+        return false;
+    if (control->n_open_stops > 0)
+        return true;
     (void)waitid(P_PID, (id_t)job, &change, WSTOPPED | WCONTINUED | WNOHANG | WNOWAIT);
-    return control->is_job_stopped && change.si_pid == 0 && control->n_open_stops == 0;
+    return sig == SIGCONT && (!control->is_job_stopped || change.si_pid != 0);
 }
 
 void job_control_forward_signal(const struct job_control *control, pid_t job, int sig,
@@ -54,8 +59,7 @@ void job_control_forward_signal(const struct job_control *control, pid_t job, in
 {
     pid_t group = getpgid(job);
 
-    /* The shell sends SIGCONT to the job too. A late copy would undo the next Ctrl-Z. */
-    if (sig == SIGCONT && control->run->has_terminal && !needs_resuming(control, job))
+    if (is_outdated(control, job, sig))
         return;
     if (!sent_to_group || group != control->frontend_group)
         (void)kill(group == job && (sent_to_group || sig == SIGCONT) ? -job : job, sig);
