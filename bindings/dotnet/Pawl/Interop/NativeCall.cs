@@ -15,6 +15,9 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
     private readonly bool blocking = blocking;
     private Result result;
 
+    // Start and Complete each add 1. The second of them completes the task.
+    private int arrivals;
+
     /// <summary>Starts a call that completes through <see cref="OnDone"/> or <see cref="OnObject"/>.</summary>
     /// <param name="client">The client that dispatches the completion.</param>
     /// <param name="blocking">
@@ -47,6 +50,9 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
             if (keptOpen)
                 client.DangerousRelease();
         }
+        // With a nearby store, the result can be here already. The caller then continues without a thread switch.
+        if (Interlocked.Increment(ref call.arrivals) == 2)
+            call.SetResult(call.result);
         return call.Task;
     }
 
@@ -65,7 +71,8 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
     {
         if (finished is not [_, ..])
             return;
-        var corked = finished.Count > 1 ? client : null;
+        // The handoff of a hot lock gives two results. A cork would only delay the new holder's release.
+        var corked = finished.Count > 2 ? client : null;
         corked?.Cork(true);
         var batch = new Batch([.. finished], corked);
         // Queue the second work item now. If the pool has a backlog, it would otherwise wait for that a second time.
@@ -86,6 +93,8 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
     {
         var call = Take(arg);
         call.result = result;
+        if (Interlocked.Increment(ref call.arrivals) == 1)
+            return;
         if (call.blocking)
             call.SetResult(result);
         else
