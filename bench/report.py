@@ -282,7 +282,9 @@ def prose_figures(runs: dict[str, Run]) -> dict[str, str]:
     stores = store_tables(runs["flash_sale"])
     rates = [lowest_rates(rows)["Mutex"] for title, rows in stores.items() if title != "Files"]
     web = runs["web"]["workloads"][WEB_WITHOUT_WORK]
-    web_ratio = figure(web["pawl"], "grants_s") / figure(web["DistributedLock"], "grants_s")
+    # Compare within each round, because the machine's speed varies more than the libraries differ.
+    rounds = zip(web["pawl"], web["DistributedLock"], strict=True)
+    web_ratio = median(own["grants_s"] / peer["grants_s"] for own, peer in rounds)
     waits_ms = {
         name: figure(samples, "max_wait_ms")
         for name, samples in runs["dotnet"]["workloads"][HOT].items()
