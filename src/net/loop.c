@@ -40,6 +40,7 @@ struct pawli_loop {
     struct pawli_mutex mutex;          /* guards the members below */
     struct pawli_list tasks;
     size_t n_posted; /* since the tasks last ran */
+    bool has_urgent_task;
     struct collection collection;
     int64_t corked_until_ns;
     bool asleep;         /* the loop is blocked in poll, so a new task must signal `wakeup` */
@@ -187,6 +188,8 @@ static void wake_locked(struct pawli_loop *loop)
 /* Returns until when posted tasks need not wake the loop. */
 static int64_t collect_until_ns_locked(const struct pawli_loop *loop)
 {
+    if (loop->has_urgent_task)
+        return 0;
     return MAX(loop->n_posted < loop->collection.n_tasks ? loop->collection.until_ns : 0,
                loop->n_posted < CORKED_TASKS_MAX ? loop->corked_until_ns : 0);
 }
@@ -215,6 +218,7 @@ void pawli_loop_post(struct pawli_loop *loop, struct pawli_task *task)
     pawli_mutex_lock(&loop->mutex);
     pawli_list_append(&loop->tasks, &task->link);
     loop->n_posted++;
+    loop->has_urgent_task |= task->is_urgent;
     unlock_and_announce(loop);
 }
 
@@ -325,6 +329,7 @@ static void run_tasks(struct pawli_loop *loop)
     loop->wake_requested = false;
     pawli_list_splice(&tasks, &loop->tasks);
     loop->n_posted = 0;
+    loop->has_urgent_task = false;
     pawli_mutex_unlock(&loop->mutex);
     for (size_t count = 1; (node = pawli_list_pop(&tasks)) != NULL; count++) {
         struct pawli_task *task = PAWLI_CONTAINER(node, struct pawli_task, link);

@@ -29,6 +29,7 @@ struct pawli_watch {
 struct pawli_task {
     struct pawli_list link;
     void (*run)(struct pawli_task *task);
+    bool is_urgent; /* wakes the loop even while it collects tasks or is corked */
 };
 
 /* Creates an event loop. Returns 0, PAWL_ENOMEM or PAWL_ESYSTEM. */

@@ -201,6 +201,24 @@ static void corked_tasks_are_due_when_uncorked_or_many(void **state)
     end_burst(32);
 }
 
+static void an_urgent_task_is_due_despite_a_collection_and_a_cork(void **state)
+{
+    (void)state;
+    begin_burst(LONG_NS);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS);
+    burst.tasks[0].is_urgent = true;
+    post_tasks(0, 1);
+    assert_int_equal(burst.n_announced, 1);
+    pawli_loop_work(burst.loop);
+    assert_int_equal(burst.n_run, 1);
+
+    post_tasks(1, 2);
+    assert_int_equal(burst.n_announced, 1); /* later tasks are collected again */
+    burst.tasks[2].is_urgent = true;
+    post_tasks(2, 3);
+    end_burst(3);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -210,6 +228,7 @@ int main(void)
         cmocka_unit_test(collected_tasks_are_due_once_there_are_enough),
         cmocka_unit_test(a_lone_task_runs_when_the_collection_or_the_cork_ends),
         cmocka_unit_test(corked_tasks_are_due_when_uncorked_or_many),
+        cmocka_unit_test(an_urgent_task_is_due_despite_a_collection_and_a_cork),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -422,7 +422,7 @@ static void acquire_does_not_overtake_a_release_that_waits_for_its_batch(void **
 /* Returns whether a task that is posted now would wait for further ones. */
 static bool collects_tasks(void)
 {
-    struct pawli_task task;
+    struct pawli_task task = { 0 };
     bool is_due;
 
     pawli_loop_work(fx.loop);
