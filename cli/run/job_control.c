@@ -40,13 +40,14 @@ bool job_control_is_duplicate(const struct job_control *control, const struct si
     return si->ssi_code == SI_KERNEL && getpgrp() == control->frontend_group;
 }
 
-/* The job may get SIGTSTP from the terminal and SIGCONT from the shell, before the frontend's copy
- * arrives here. Returns true if that copy could only undo a later Ctrl-Z or fg. */
+/* A job in the frontend's process group may get SIGTSTP from the terminal and SIGCONT from the
+ * shell, before the frontend's copy arrives here. Returns true if that copy could only undo a later
+ * Ctrl-Z or fg. */
 static bool is_outdated(const struct job_control *control, pid_t job, int sig)
 {
     siginfo_t change = { .si_pid = 0 };
 
-    if (!control->run->has_terminal || (sig != SIGTSTP && sig != SIGCONT))
+    if (sig != SIGTSTP && sig != SIGCONT)
         return false;
     if (control->n_open_stops > 0)
         return true;
@@ -59,7 +60,7 @@ void job_control_forward_signal(const struct job_control *control, pid_t job, in
 {
     pid_t group = getpgid(job);
 
-    if (is_outdated(control, job, sig))
+    if (group == control->frontend_group && is_outdated(control, job, sig))
         return;
     if (!sent_to_group || group != control->frontend_group)
         (void)kill(group == job && (sent_to_group || sig == SIGCONT) ? -job : job, sig);

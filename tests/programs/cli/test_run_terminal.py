@@ -142,6 +142,36 @@ def test_ctrl_z_is_not_undone_by_an_earlier_bg(redis, top):
         await_true(lambda: not held(redis), "free")
 
 
+def test_one_sigcont_resumes_pawl_and_a_job_that_were_stopped_separately(redis, top):
+    with shell_on(redis) as shell:
+        shell.type(f"pawl run --lease 600ms k -- sh -c 'echo $$ >{top}/ready; exec sleep 60'\n")
+        pid = int(await_text(f"{top}/ready"))
+        frontend = parent_of(parent_of(pid))
+        for process in (frontend, pid):
+            os.kill(process, signal.SIGSTOP)
+            await_true(lambda process=process: state_of(process) == "T", "stopped")
+        await_renewals(redis, 2)  # gives the supervisor time to see the job's stop
+        os.kill(frontend, signal.SIGCONT)
+        await_true(lambda: state_of(pid) == state_of(frontend) == "S", "both resume")
+        os.kill(pid, signal.SIGKILL)
+        await_true(lambda: not held(redis), "free")
+
+
+def test_sigcont_resumes_the_children_of_a_job_with_its_own_process_group(redis, top):
+    with shell_on(redis) as shell:
+        child = f"echo $$ >{top}/ready; exec sleep 60"
+        with open(f"{top}/job.py", "w", encoding="utf-8") as out:
+            out.write(f"import os\nos.setpgid(0, 0)\nos.system({child!r})\n")
+        shell.type(f"pawl run k -- /usr/bin/python3 -S {top}/job.py\n")
+        pid = int(await_text(f"{top}/ready"))
+        os.kill(pid, signal.SIGSTOP)
+        await_true(lambda: state_of(pid) == "T", "stopped")
+        os.kill(parent_of(supervisor_of(redis)), signal.SIGCONT)
+        await_true(lambda: state_of(pid) == "S", "the child resumes")
+        os.kill(pid, signal.SIGKILL)
+        await_true(lambda: not held(redis), "free")
+
+
 def test_ctrl_z_and_bg_while_a_daemon_is_waited_for(redis, top):
     with shell_on(redis) as shell:
         shell.type(f"pawl run --leftover wait k -- sh -c 'sleep 60 & echo $! >{top}/pid'\n")
