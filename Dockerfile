@@ -29,14 +29,15 @@ COPY --from=source /apt/dist /apt/
 # apt's lists stay: if a project's own server is unreachable, its source comes from Debian's mirror.
 # Java's package needs the folder of man pages, which a slim image may lack.
 RUN mkdir -p /usr/share/man/man1 && \
-    apt-get update && xargs -a /apt/dist apt-get install -y --no-install-recommends
+    apt-get update && xargs -a /apt/dist apt-get install -y --no-install-recommends curl
 COPY --from=micromamba /bin/micromamba /usr/local/bin/
 WORKDIR /dist
 COPY --from=source /src/tools/dist/cache.py ./
 RUN python3 -c 'import cache; cache.use_toolchain()' && \
-    micromamba create -q -y -p /opt/dotnet -c conda-forge dotnet=10 && \
     micromamba clean -q -y --force-pkgs-dirs
-ENV DOTNET_ROOT=/opt/dotnet/lib/dotnet PAWL_REQUIRE_DOTNET=1
+RUN curl -fsSLo /tmp/install.sh https://dot.net/v1/dotnet-install.sh && \
+    bash /tmp/install.sh --channel 11.0 --install-dir /opt/dotnet
+ENV DOTNET_ROOT=/opt/dotnet PAWL_REQUIRE_DOTNET=1
 
 FROM toolchain AS dist
 # Separated by spaces. ./dev help lists them.

@@ -7,6 +7,7 @@ FROM ${MICROMAMBA_IMAGE} AS micromamba
 FROM ${DEBIAN_IMAGE}
 COPY --from=micromamba /bin/micromamba /usr/local/bin/
 RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates curl git libicu72
-RUN micromamba create -q -y -p /opt/dotnet -c conda-forge dotnet=10 && \
-    ln -s /opt/dotnet/lib/dotnet/dotnet /usr/local/bin/
-ENV DOTNET_ROOT=/opt/dotnet/lib/dotnet
+RUN curl -fsSLo /tmp/install.sh https://dot.net/v1/dotnet-install.sh && \
+    bash /tmp/install.sh --channel 11.0 --install-dir /opt/dotnet && \
+    ln -s /opt/dotnet/dotnet /usr/local/bin/
+ENV DOTNET_ROOT=/opt/dotnet

@@ -252,13 +252,19 @@ install_linters()
     install_lint_tool biome "$(lint_version BIOME)"
 }
 
+# require_dotnet COMMAND: set dotnet to a program that has the SDK.
+require_dotnet()
+{
+    dotnet=${DOTNET_ROOT:+$DOTNET_ROOT/}dotnet
+    "$dotnet" --list-sdks 2>/dev/null | grep -q '^11\.' ||
+        fail "$1: there is no .NET 11 SDK in DOTNET_ROOT or PATH" \
+            "Get it from https://dot.net/download."
+}
+
 # Puts the site's tools first in PATH, including their own python3.
 install_docs_tools()
 {
-    if ! "${DOTNET_ROOT:+$DOTNET_ROOT/}dotnet" --list-sdks 2>/dev/null | grep -q '^10\.'; then
-        install_conda dotnet-10 dotnet=10
-        export DOTNET_ROOT="$prefix/lib/dotnet"
-    fi
+    require_dotnet docs
     list=$top/tools/docs/conda.list
     install_conda "docs-$(sha256sum <"$list" | cut -c 1-12)" --file "$list"
     export PATH="$prefix/bin:${DOTNET_ROOT:+$DOTNET_ROOT:}$PATH"

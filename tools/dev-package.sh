@@ -27,9 +27,7 @@ pack()
         *) fail "pack: expected postgresql or etcd, got '$store'" "The other stores are built in." ;;
         esac
     done
-    dotnet=${DOTNET_ROOT:+$DOTNET_ROOT/}dotnet
-    "$dotnet" --list-sdks 2>/dev/null | grep -q '^10\.' ||
-        fail "pack: there is no .NET 10 SDK in DOTNET_ROOT or PATH"
+    require_dotnet pack
     install_groups build
     require_writable "$top/build-pack"
     build=$top/build-pack/postgresql-$postgresql-etcd-$etcd

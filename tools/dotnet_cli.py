@@ -4,14 +4,14 @@ import os
 import shutil
 from pathlib import Path
 
-NOT_FOUND = "no .NET 10 SDK in DOTNET_ROOT or PATH; see docs/bindings/dotnet.md"
+NOT_FOUND = "no .NET 11 SDK in DOTNET_ROOT or PATH; see docs/bindings/dotnet.md"
 
 
 def find():
-    """Return the path of a dotnet command that has SDK 10, or None."""
+    """Return the path of a dotnet command that has SDK 11, or None."""
     for search_path in (os.environ.get("DOTNET_ROOT"), None):
         program = shutil.which("dotnet", path=search_path)
-        if program and any(Path(program).resolve().parent.glob("sdk/10.*")):
+        if program and any(Path(program).resolve().parent.glob("sdk/11.*")):
             return program
     return None
 

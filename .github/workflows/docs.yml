@@ -19,6 +19,9 @@ jobs:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-dotnet@v4
+        with:
+          global-json-file: global.json
       - run: ./dev docs --test
       - uses: actions/upload-pages-artifact@v3
         with:

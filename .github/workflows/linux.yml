@@ -32,7 +32,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-dotnet@v4
         with:
-          dotnet-version: "10.0.x"
+          global-json-file: global.json
       - uses: mamba-org/setup-micromamba@v2 # ./dev lint installs actionlint and other tools
         if: matrix.image == 'debian:12'
       - run: ./dev lint

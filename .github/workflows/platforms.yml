@@ -69,7 +69,7 @@ jobs:
           path: build-dist
       - uses: actions/setup-dotnet@v4
         with:
-          dotnet-version: "10.0.x"
+          global-json-file: global.json
       - uses: actions/setup-python@v5
         with:
           python-version: "3.12"
@@ -139,7 +139,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-dotnet@v4
         with:
-          dotnet-version: "10.0.x"
+          global-json-file: global.json
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/download-artifact@v4
         with:

@@ -54,7 +54,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-dotnet@v4
         with:
-          dotnet-version: "10.0.x"
+          global-json-file: global.json
       - run: ${{ matrix.run }}
 
   # The README's two commands, in an unprivileged container with nothing installed.
@@ -167,7 +167,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-dotnet@v4
         with:
-          dotnet-version: "10.0.x"
+          global-json-file: global.json
       - name: Install the newest runtime of each channel
         run: |
           curl -fsSL -o /tmp/install.sh https://dot.net/v1/dotnet-install.sh

@@ -468,7 +468,7 @@ def test_nuget_refuses_every_package_for_netstandard(feed, tmp_path):
     dotnet_sdk.Application(tmp_path, feed, "", packages, framework="netstandard2.0")
     with pytest.raises(AssertionError) as failed:
         dotnet_sdk.run("restore", tmp_path, "--disable-build-servers")
-    refused = re.findall(r"NU1202: Package (\S+) .* supports: net8.0", str(failed.value))
+    refused = re.findall(r"NU1202: Package (\S+) .* supports: net11.0", str(failed.value))
     assert set(refused) == packages, failed.value
 
 
@@ -645,7 +645,7 @@ def test_package_has_a_readme_that_works_alone_and_no_path_of_the_builder(feed):
     with zipfile.ZipFile(package) as files:
         readme = files.read("README.md").decode()
         assert f'id="Pawl" version="[{VERSION}]"' in files.read("Pawl.AspNetCore.nuspec").decode()
-        assert str(SOURCE).encode() not in files.read("lib/net8.0/Pawl.AspNetCore.dll")
+        assert str(SOURCE).encode() not in files.read("lib/net11.0/Pawl.AspNetCore.dll")
     assert not re.search(r"\]\((?!https:)", readme), "a relative link leads nowhere in a feed"
     for code in re.findall(r"```csharp\n(.*?)```", readme, re.S):
         assert documented(code) == code

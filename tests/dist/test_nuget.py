@@ -1,5 +1,6 @@
 """Installs the NuGet packages of ./dev dist into new projects, which hold a lock past its lease."""
 
+import json
 import os
 import shutil
 import subprocess
@@ -23,6 +24,7 @@ import packages as packer
 pytestmark = pytest.mark.xdist_group("nuget")
 
 PACKAGES = library.DIST / "packages"
+WINDOWS_HOST = "-p:AppHostRuntimeIdentifier=win-x64"
 
 CONSOLE = """using Microsoft.Extensions.DependencyInjection;
 using Pawl;
@@ -102,11 +104,11 @@ def run(*command, cwd):
     )
 
 
-def assert_holds_lock(*command, cwd, version=10, url=None):
+def assert_holds_lock(*command, cwd, url=None):
     with RedisServer(tcp=True, unix=None) as redis:
         done = run(*command, url or redis.url, cwd=cwd)
     assert done.returncode == 0 and done.stdout.startswith("token "), done.stdout + done.stderr
-    assert f" on {version}." in done.stdout
+    assert " on 11." in done.stdout
 
 
 @pytest.fixture
@@ -123,24 +125,33 @@ def test_portable_application_on_linux(console):
         assert_holds_lock(dotnet_sdk.find(), "app.dll", cwd=output, url=store.url)
 
 
-def windows_command():
-    runtime = cache.conda(
-        "windows-dotnet", "--platform=win-64", "dotnet-runtime=10", "dotnet-aspnetcore=10"
-    )
-    return [*runners.wine(), runtime / "dotnet/dotnet.exe", "app.dll"]
+@pytest.fixture(scope="module")
+def windows_command(tmp_path_factory):
+    """The command that starts a portable application, on a runtime made from NuGet's packs."""
+    root = tmp_path_factory.mktemp("windows-dotnet")
+    web = dotnet_sdk.Application(root, PACKAGES, "return;", ["Pawl.AspNetCore"])
+    output = web.publish("-r", "win-x64", "--self-contained")
+    options = json.loads((output / "app.runtimeconfig.json").read_bytes())["runtimeOptions"]
+    for framework in options["includedFrameworks"]:
+        name, version = framework["name"], framework["version"]
+        pack = dotnet_sdk.NUGET_CACHE / f"{name.lower()}.runtime.win-x64" / version
+        for part in (*pack.glob("runtimes/win-x64/lib/*"), *pack.glob("runtimes/win-x64/native")):
+            shutil.copytree(part, root / "shared" / name / version, dirs_exist_ok=True)
+    (root / "host/fxr" / version).mkdir(parents=True)
+    shutil.copy(output / "hostfxr.dll", root / "host/fxr" / version)
+    return ["env", f"DOTNET_ROOT=Z:{root}", *runners.wine(), "app.exe"]
 
 
 @needs("win-x64")
-def test_leader_job_and_dashboard_under_wine(tmp_path):
+def test_leader_job_and_dashboard_under_wine(windows_command, tmp_path):
     app = dotnet_sdk.Application(tmp_path, PACKAGES, HOSTED, HOSTED_PACKAGES)
-    assert_holds_lock(*windows_command(), cwd=app.publish())
+    assert_holds_lock(*windows_command, cwd=app.publish(WINDOWS_HOST))
 
 
 @needs("win-x64")
-def test_portable_application_under_wine(console):
-    command = windows_command()
-    assert_holds_lock(*command, cwd=console.publish())
-    done = run(*command, "zookeeper://localhost", cwd=console.output)
+def test_portable_application_under_wine(windows_command, console):
+    assert_holds_lock(*windows_command, cwd=console.publish(WINDOWS_HOST))
+    done = run(*windows_command, "zookeeper://localhost", cwd=console.output)
     assert done.returncode != 0 and "ZooKeeper is not available on Windows" in done.stderr
 
 
@@ -153,9 +164,9 @@ def test_portable_application_under_wine(console):
         pytest.param(HOSTED, HOSTED_PACKAGES, id="hosted"),
     ],
 )
-def test_dotnet_8(code, packages, tmp_path):
-    app = dotnet_sdk.Application(tmp_path, PACKAGES, code, packages, framework="net8.0")
-    assert_holds_lock("./app", cwd=app.publish("-r", "linux-x64", "--self-contained"), version=8)
+def test_self_contained_application(code, packages, tmp_path):
+    app = dotnet_sdk.Application(tmp_path, PACKAGES, code, packages)
+    assert_holds_lock("./app", cwd=app.publish("-r", "linux-x64", "--self-contained"))
 
 
 @needs("linux-x64")

@@ -37,7 +37,7 @@ def unavailable(reason):
 
 @functools.cache
 def find():
-    """Return the path of dotnet, which must have SDK 10."""
+    """Return the path of dotnet, which must have SDK 11."""
     if program := dotnet_cli.find():
         return program
     raise unavailable(dotnet_cli.NOT_FOUND)
@@ -145,7 +145,7 @@ class Application:
     Applications share NuGet's cache with the build, so only one may be in use at a time.
     """
 
-    def __init__(self, folder, feed, code, packages=("Pawl",), framework="net10.0"):
+    def __init__(self, folder, feed, code, packages=("Pawl",), framework="net11.0"):
         self.folder, self.output = folder, folder / "out"
         forget_packages()
         references = "".join(

@@ -18,7 +18,7 @@ internal sealed class BlockingHolderAnalyzer : DiagnosticAnalyzer
         + "Await {0}Async instead.",
         "Reliability", DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule);
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
 
     public override void Initialize(AnalysisContext context)
     {

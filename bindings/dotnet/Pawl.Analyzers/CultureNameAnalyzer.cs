@@ -18,7 +18,7 @@ internal sealed class CultureNameAnalyzer : DiagnosticAnalyzer
         + "If that changes a name that is in use, stop the old instances before you start new ones.",
         "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true, customTags: WellKnownDiagnosticTags.CompilationEnd);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule);
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
 
     public override void Initialize(AnalysisContext context)
     {

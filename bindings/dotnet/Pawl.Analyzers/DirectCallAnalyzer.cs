@@ -13,17 +13,19 @@ namespace Pawl.Analyzers;
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
 {
-    private static readonly DiagnosticDescriptor Rule = new("PAWL005", "A direct call bypasses [Lock]",
+    private const string Id = "PAWL005";
+
+    private static readonly DiagnosticDescriptor Rule = new(Id, "A direct call bypasses [Lock]",
         "This call does not acquire the [Lock] of '{0}', which covers only its own HTTP requests. Acquire the lock inside that "
         + "method, with IScopedLocks.RunAndHoldAsync.",
         "Usage", DiagnosticSeverity.Error, isEnabledByDefault: true);
 
-    private static readonly DiagnosticDescriptor InterfaceRule = new(Rule.Id, Rule.Title,
+    private static readonly DiagnosticDescriptor InterfaceRule = new(Id, Rule.Title,
         "If this call reaches the implementation of '{0}' that has [Lock], it does not acquire that lock, which covers only "
         + "HTTP requests. In that case, acquire the lock inside that method, with IScopedLocks.RunAndHoldAsync.",
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule, InterfaceRule);
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule, InterfaceRule];
 
     public override void Initialize(AnalysisContext context)
     {

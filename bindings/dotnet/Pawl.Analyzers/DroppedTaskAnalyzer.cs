@@ -14,11 +14,13 @@ namespace Pawl.Analyzers;
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
 {
-    private static readonly DiagnosticDescriptor Rule = new("PAWL008", "Work under a lock is not awaited",
+    private const string Id = "PAWL008";
+
+    private static readonly DiagnosticDescriptor Rule = new(Id, "Work under a lock is not awaited",
         "This task is not awaited, so it can continue after the lock is released. Await it, or write '_ =' before it if it needs no lock.",
         "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true, customTags: WellKnownDiagnosticTags.CompilationEnd);
 
-    private static readonly DiagnosticDescriptor AsyncVoidRule = new(Rule.Id, Rule.Title,
+    private static readonly DiagnosticDescriptor AsyncVoidRule = new(Id, Rule.Title,
         "This function is async void, so it can continue after the lock is released. Return a Task and await it, as in a foreach "
         + "loop or Parallel.ForEachAsync. If it needs no lock, start it inside '_ = Task.Run(...)'.",
         Rule.Category, DiagnosticSeverity.Error, isEnabledByDefault: true, customTags: WellKnownDiagnosticTags.CompilationEnd);
@@ -27,7 +29,7 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
     private static readonly Regex StoresCallback =
         new("^(Unsafe|Try)?(Register|Subscribe|On|Add|Enqueue|Queue|Schedule|Post|Write)([A-Z]|$)");
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule, AsyncVoidRule);
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule, AsyncVoidRule];
 
     public override void Initialize(AnalysisContext context)
     {
@@ -123,7 +125,7 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
                         VisitDelegate(result, factory.TargetMethod.OriginalDefinition);
                     break;
                 default:
-                    foreach (var child in value.Children.Where(child => child.Type is null || IsDelegate(child)))
+                    foreach (var child in value.ChildOperations.Where(child => child.Type is null || IsDelegate(child)))
                         VisitDelegate(child, entered);
                     break;
             }
@@ -136,7 +138,7 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
             entered = body is ILocalFunctionOperation ? entered : method.OriginalDefinition;
             if (visited.Add((body, entered)))
             {
-                foreach (var step in body.Children)
+                foreach (var step in body.ChildOperations)
                     VisitCode(step, entered);
             }
         }
@@ -163,7 +165,7 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
                     VisitCall(call, entered);
                     break;
             }
-            foreach (var child in step.Children)
+            foreach (var child in step.ChildOperations)
                 VisitCode(child, entered);
         }
 

@@ -19,25 +19,27 @@ namespace Pawl.Analyzers;
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
 internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
 {
-    private static readonly DiagnosticDescriptor Rule = new("PAWL003", "A reentrant handle leaves its method",
+    private const string Id = "PAWL003";
+
+    private static readonly DiagnosticDescriptor Rule = new(Id, "A reentrant handle leaves its method",
         "This handle leaves the method, but the code that acquired it can still re-enter the lock and run beside its "
         + "holder. Set Reentrant = false in the LockRequest, or dispose the handle here.",
         "Reliability", DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
-    private static readonly DiagnosticDescriptor WrapperCallRule = new(Rule.Id, Rule.Title,
+    private static readonly DiagnosticDescriptor WrapperCallRule = new(Id, Rule.Title,
         "This handle leaves the method, but the code that acquired it can still re-enter the lock and run beside its "
         + "holder. Acquire this lock with Reentrant = false, or dispose the handle here. If the wrapper never re-enters, "
         + "add AsTask() to this call.",
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
-    private static readonly DiagnosticDescriptor AsyncWrapperRule = new(Rule.Id, Rule.Title,
+    private static readonly DiagnosticDescriptor AsyncWrapperRule = new(Id, Rule.Title,
         "The caller gets this handle through a task and cannot re-enter the lock, so a nested call waits for its own lock. "
         + "Remove async and await, and return the PendingLock of the acquire. With a retry policy, keep the lambda, and return "
         + "the policy's task from a method that is not async and whose return type is PendingLock.",
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
     public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics =>
-        ImmutableArray.Create(Rule, WrapperCallRule, AsyncWrapperRule);
+        [Rule, WrapperCallRule, AsyncWrapperRule];
 
     public override void Initialize(AnalysisContext context)
     {

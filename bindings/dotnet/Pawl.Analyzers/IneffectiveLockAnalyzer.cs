@@ -29,7 +29,7 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
         "Pawl.Scheduling.IScheduledJob",
     ];
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule);
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
 
     public override void Initialize(AnalysisContext context)
     {

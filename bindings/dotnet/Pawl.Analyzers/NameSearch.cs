@@ -92,7 +92,7 @@ internal sealed class NameSearch(ValueSources sources)
         switch (value)
         {
             case IBinaryOperation or ICompoundAssignmentOperation:
-                foreach (var operand in value.Children)
+                foreach (var operand in value.ChildOperations)
                     Visit(operand, Formatting.Of(operand), calls);
                 break;
             case IInvocationOperation call:
@@ -129,10 +129,10 @@ internal sealed class NameSearch(ValueSources sources)
                 break;
             case IObjectCreationOperation creation:
                 VisitAll(creation.Arguments, formatting, calls);
-                VisitAll(creation.Initializer?.Initializers.SelectMany(add => add.Children) ?? [], formatting, calls);
+                VisitAll(creation.Initializer?.Initializers.SelectMany(add => add.ChildOperations) ?? [], formatting, calls);
                 break;
             default:
-                VisitAll(value.Children, formatting, calls);
+                VisitAll(value.ChildOperations, formatting, calls);
                 break;
         }
     }
@@ -220,7 +220,7 @@ internal sealed class NameSearch(ValueSources sources)
     {
         IArrayCreationOperation { Initializer: { } array } when isList => array.ElementValues,
         var span when argument.IsImplicit && span.Type?.Name == "ReadOnlySpan" && span.WithoutConversions().IsImplicit =>
-            span.WithoutConversions().Children,
+            span.WithoutConversions().ChildOperations,
         var value => [value],
     };
 

@@ -18,7 +18,7 @@ internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
         + "for null, or call an acquire method that throws.",
         "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => ImmutableArray.Create(Rule);
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
 
     public override void Initialize(AnalysisContext context)
     {

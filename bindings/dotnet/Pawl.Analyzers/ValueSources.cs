@@ -95,7 +95,7 @@ internal sealed class ValueSources
         ICompoundAssignmentOperation append => (VariableOf(append.Target), append),
         IAssignmentOperation assignment => (VariableOf(assignment.Target), assignment.Value),
         { Parent: ITupleOperation { Parent: IDeconstructionAssignmentOperation both } values } when both.Value == values =>
-            (VariableOf(((both.Target as IDeclarationExpressionOperation)?.Expression ?? both.Target).Children
+            (VariableOf(((both.Target as IDeclarationExpressionOperation)?.Expression ?? both.Target).ChildOperations
                 .ElementAtOrDefault(values.Elements.IndexOf(step))), step),
         IVariableInitializerOperation { Parent: IVariableDeclaratorOperation local } first => (local.Symbol, first.Value),
         IFieldInitializerOperation first => (first.InitializedFields.FirstOrDefault(), first.Value),

@@ -13,7 +13,7 @@ internal sealed class CheckpointWriter(JobServices services, Schedule schedule)
     private static readonly TimeSpan ShutdownTimeout = TimeSpan.FromSeconds(2);
 
     private readonly Channel<bool> changes = Channel.CreateBounded<bool>(1);
-    private readonly object mutex = new();
+    private readonly Lock mutex = new();
     private DateTimeOffset next;
 
     private DateTimeOffset Next

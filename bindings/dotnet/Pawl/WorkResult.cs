@@ -100,12 +100,8 @@ internal static class ResultKinds
         {
             return ResultKind.Awaitable;
         }
-        // On .NET 8, Enumerable.Empty returns an iterator of the internal class EmptyPartition.
-        if (Is(typeof(ICollection), typeof(ICollection<>), typeof(IReadOnlyCollection<>), typeof(ILookup<,>), typeof(IGrouping<,>))
-            || type is { Namespace: "System.Linq", Name: "EmptyPartition`1" })
-        {
+        if (Is(typeof(ICollection), typeof(ICollection<>), typeof(IReadOnlyCollection<>), typeof(ILookup<,>), typeof(IGrouping<,>)))
             return ResultKind.Finished;
-        }
         var isLazy = (Is(typeof(IEnumerable)) && type.Namespace?.StartsWith("System.Linq", StringComparison.Ordinal) == true)
             // An enumerator that is a struct, as of JsonElement.EnumerateArray, walks over data that is already complete.
             || (Is(typeof(IEnumerator<>)) && !type.IsValueType)

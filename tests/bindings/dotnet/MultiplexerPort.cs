@@ -29,7 +29,9 @@ public static class RedisLocks
 
     public static ILockProvider GetLocks(this IConnectionMultiplexer multiplexer, int db = -1)
     {
-        var address = $"{multiplexer.Configuration},defaultDatabase={multiplexer.GetDatabase(db).Database}";
+        var options = ConfigurationOptions.Parse(multiplexer.Configuration);
+        options.DefaultDatabase = multiplexer.GetDatabase(db).Database;
+        var address = options.ToString(includePassword: true);
         return Providers.GetOrAdd(address, key => new(() => new LockProvider(key))).Value;
     }
 }

@@ -1,8 +1,4 @@
-// Re-entry in an application for .NET 11. test_dotnet_runtimes.py compiles it with and without runtime async.
-using System;
-using System.Linq;
-using System.Threading;
-using System.Threading.Tasks;
+// test_dotnet_runtimes.py compiles this program with and without runtime async.
 using Pawl;
 
 using var locks = new LockProvider("memory://", new() { WaitTimeout = TimeSpan.FromSeconds(20) });

@@ -18,7 +18,7 @@ internal sealed class SharedScan<T>(Func<Task<T>> read, TimeSpan lifetime, bool 
     private const int PauseFactor = 20;
     private static readonly TimeSpan MinFailureLifetime = TimeSpan.FromSeconds(1), MaxFailureLifetime = TimeSpan.FromMinutes(1);
 
-    private readonly object stateLock = new();
+    private readonly Lock stateLock = new();
     private Task<T>? latest;
     private long endTimestamp;
     private TimeSpan pause;

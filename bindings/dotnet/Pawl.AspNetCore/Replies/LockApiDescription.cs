@@ -26,17 +26,11 @@ internal sealed class LockApiDescription(IServiceProvider services) : IApiDescri
     /// </summary>
     public static void AddReplies(IList<object> metadata)
     {
-        // A response without a type does not count as declared. .NET 8 adds one for a handler that returns a string,
-        // but its API explorer then drops it, so the 200 must be declared again here.
-        var replies = metadata.OfType<IProducesResponseTypeMetadata>().ToList();
-        var declared = replies.Where(reply => reply.Type is not null).Select(reply => reply.StatusCode)
+        var declared = metadata.OfType<IProducesResponseTypeMetadata>().Select(reply => reply.StatusCode)
             .Concat(metadata.OfType<IApiResponseMetadataProvider>().Select(reply => reply.StatusCode)).ToList();
+        // The API explorer infers the 200 only for an endpoint that declares no response.
         if (declared.Count == 0)
-        {
-            metadata.Add(replies.Count == 0
-                ? new ProducesResponseTypeMetadata(StatusCodes.Status200OK, typeof(void))
-                : new ProducesResponseTypeMetadata(StatusCodes.Status200OK, typeof(string), ["text/plain"]));
-        }
+            metadata.Add(new ProducesResponseTypeMetadata(StatusCodes.Status200OK, typeof(void)));
         foreach (var status in Statuses.Except(declared))
             metadata.Add(new ProducesResponseTypeMetadata(status, typeof(ProblemDetails), [ContentType]));
     }

@@ -20,7 +20,7 @@ internal sealed class PostponingWriter(IHttpResponseFeature response, IHttpRespo
     private static readonly TimeSpan MaxWaitForRelease = TimeSpan.FromMilliseconds(50);
 
     private readonly PipeWriter writer = server.Writer;
-    private readonly object stateLock = new();
+    private readonly Lock stateLock = new();
     private bool mayPostpone = true, hasPipelineEnded;
     private Task postponedFlush = Task.CompletedTask;
 

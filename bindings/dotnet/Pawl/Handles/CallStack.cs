@@ -12,8 +12,6 @@ namespace Pawl;
 [UnconditionalSuppressMessage("Trimming", "IL2026", Justification = "An unknown method only makes the caller wait.")]
 internal sealed class CallStack
 {
-    private const MethodImplAttributes RuntimeAsync = (MethodImplAttributes)0x2000; // .NET 11
-
     private readonly StackFrame[] frames = new StackTrace().GetFrames();
 
     /// <summary>
@@ -27,7 +25,7 @@ internal sealed class CallStack
 
     private bool IsInAsyncMethod => Array.Exists(frames, frame => frame.GetMethod() is { DeclaringType: { } type } method
         ? type.Assembly != typeof(CallStack).Assembly && (type.IsAssignableTo(typeof(IAsyncStateMachine))
-            || method.MethodImplementationFlags.HasFlag(RuntimeAsync))
+            || method.MethodImplementationFlags.HasFlag(MethodImplAttributes.Async))
         : IsNameOfAsyncMethod(frame.ToString()));
 
     /// <summary>Returns whether the async method with this state machine is on the stack.</summary>

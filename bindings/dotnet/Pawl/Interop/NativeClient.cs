@@ -25,7 +25,7 @@ internal sealed class NativeClient
     private readonly Thread dispatcher;
     private readonly ConcurrentQueue<Action> posted = new();
     private readonly TaskCompletionSource closing = new();
-    private readonly object wakeLock = new();
+    private readonly Lock wakeLock = new();
 
     // True while the dispatch loop runs, so that the client is open for Wake and Cork. Guarded by wakeLock.
     private bool canWake;

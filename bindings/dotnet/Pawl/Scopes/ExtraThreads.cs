@@ -16,7 +16,7 @@ internal static class ExtraThreads
     /// </summary>
     public const int Limit = 100;
 
-    private static readonly object StateLock = new();
+    private static readonly Lock StateLock = new();
 
     // The number of blocked threads, the pool's minimum without them, and the minimum that this class last set or saw.
     private static int count, applicationMinimum, currentMinimum;

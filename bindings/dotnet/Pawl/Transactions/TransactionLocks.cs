@@ -17,7 +17,7 @@ internal sealed class TransactionLocks : IEnlistmentNotification
 
     // Guards the fields of all instances, because one handle can belong to several transactions. System.Transactions
     // holds its own lock while it calls End, so no code may call a Transaction while it holds this one.
-    private static readonly object StateLock = new();
+    private static readonly Lock StateLock = new();
 
     private readonly TaskCompletionSource ended = new(TaskCreationOptions.RunContinuationsAsynchronously);
 
