@@ -22,6 +22,10 @@ NEED_STATE_MACHINES = {
     "blocking in an async call without await": "re-entered",
     "sync over async in an async call without await": "re-entered",
 }
+each_kind_of_async = pytest.mark.parametrize(
+    "feature, method_kind",
+    [("Features=runtime-async=off", "IL"), ("Features=runtime-async=on", "Async")],
+)
 
 
 @pytest.fixture(scope="module")
@@ -79,17 +83,17 @@ def test_forms_with_runtime_async(pawl_dll, tmp_path, trimmed):
     assert check_forms(program) == (".NET 11, Async", NEED_STATE_MACHINES)
 
 
-@pytest.mark.parametrize("runtime_async, method_kind", [("off", "IL"), ("on", "Async")])
-def test_siblings_and_callers_stay_out(pawl_dll, tmp_path, runtime_async, method_kind):
-    feature = f"Features=runtime-async={runtime_async}"
+@each_kind_of_async
+def test_siblings_and_callers_stay_out(pawl_dll, tmp_path, feature, method_kind):
     assert run(publish(pawl_dll, tmp_path, feature, HERE / "runtime_async")).strip() == method_kind
 
 
-def test_forms_under_native_aot(pawl_dll, tmp_path):
-    runtime, failures = check_forms(publish(pawl_dll, tmp_path, "PublishAot=true"))
+@each_kind_of_async
+def test_forms_under_native_aot(pawl_dll, tmp_path, feature, method_kind):
+    runtime, failures = check_forms(publish(pawl_dll, tmp_path, f"{feature};PublishAot=true"))
     for form in ("in an async iterator", "ToBlockingEnumerable of an async iterator"):
         assert "handle.Lend()" in failures.pop(form)
-    assert (runtime, failures) == (".NET 11, IL", NEED_STATE_MACHINES)
+    assert (runtime, failures) == (f".NET 11, {method_kind}", NEED_STATE_MACHINES)
 
 
 def test_runtime_with_a_renamed_field_admits_no_task_and_says_why(untrimmed, tmp_path):

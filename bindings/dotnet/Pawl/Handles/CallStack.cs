@@ -21,18 +21,19 @@ internal sealed class CallStack
     public bool HidesWaiter => IsInAsyncMethod || IsInInlinedTask;
 
     /// <summary>True inside a task that <c>Task.Wait</c> runs on the waiting thread.</summary>
-    public bool IsInInlinedTask => Array.Exists(frames, frame => (frame.GetMethod()?.Name ?? frame.ToString()).Contains("TryExecuteTaskInline"));
+    public bool IsInInlinedTask => Array.Exists(frames, frame => DiagnosticMethodInfo.Create(frame)?.Name == "TryExecuteTaskInline");
 
     private bool IsInAsyncMethod => Array.Exists(frames, frame => frame.GetMethod() is { DeclaringType: { } type } method
         ? type.Assembly != typeof(CallStack).Assembly && (type.IsAssignableTo(typeof(IAsyncStateMachine))
             || method.MethodImplementationFlags.HasFlag(MethodImplAttributes.Async))
-        : IsNameOfAsyncMethod(frame.ToString()));
+        : IsNameOfAsyncMethod(DiagnosticMethodInfo.Create(frame)));
 
     /// <summary>Returns whether the async method with this state machine is on the stack.</summary>
     public bool Contains(Type stateMachine) =>
         Array.Exists(frames, frame => frame.GetMethod()?.DeclaringType?.HasSameMetadataDefinitionAs(stateMachine) == true);
 
-    // Native AOT knows only the names of most methods.
-    private static bool IsNameOfAsyncMethod(string method) => !method.StartsWith("Pawl.", StringComparison.Ordinal)
-        && method.Contains(">d") && method.Contains(".MoveNext");
+    // Native AOT knows only the names of most methods. A method with runtime async shows only by the task that resumes it.
+    private static bool IsNameOfAsyncMethod(DiagnosticMethodInfo? method) => method is { DeclaringTypeName: { } type }
+        && !type.StartsWith("Pawl.", StringComparison.Ordinal)
+        && ((method.Name == "MoveNext" && type.Contains(">d")) || type.EndsWith("+RuntimeAsyncTask`1", StringComparison.Ordinal));
 }
