@@ -98,7 +98,10 @@ def test_application_locks_with_only_the_libraries_of_the_image(published, in_im
 
 
 def test_trimmed_application_logs_no_warning(project, in_image, tmp_path):
-    trimmed = project.publish("--use-current-runtime", "-p:PublishTrimmed=true")
+    # IL2101 is about XML inside ASP.NET Core 11.0.0. Any program that names IPageFilter gets it.
+    trimmed = project.publish(
+        "--use-current-runtime", "-p:PublishTrimmed=true;WarningsNotAsErrors=IL2101"
+    )
     assert_locks_without_a_warning([*in_image(trimmed), "./app"], tmp_path / "log")
 
 

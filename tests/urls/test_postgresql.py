@@ -147,7 +147,8 @@ def test_every_npgsql_keyword_is_known():
 
 
 def test_npgsql_corpus_is_accepted():
-    assert [result for result in parse_with_pawl(corpus("Npgsql")) if isinstance(result, str)] == []
+    strings = [*corpus("Npgsql"), "Host=db;Multiplexing=true"]  # a keyword before Npgsql 11
+    assert [result for result in parse_with_pawl(strings) if isinstance(result, str)] == []
 
 
 @pytest.mark.parametrize(

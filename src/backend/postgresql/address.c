@@ -60,7 +60,7 @@ static const char ignored[] =
     /* libpq's parameters. load_balance_hosts has no effect, because pawl needs the one primary. */
     "client_encoding fallback_application_name gssdelegation gsslib krbsrvname load_balance_hosts "
     "sslcompression "
-    /* The parameters of Npgsql 4 to 10. Npgsql itself ignores TrustServerCertificate since version
+    /* The parameters of Npgsql 4 to 11. Npgsql itself ignores TrustServerCertificate since version
      * 8. */
     "arrayNullabilityMode autoPrepareMinUsages cancellationTimeout clientEncoding "
     "connectionIdleLifetime connectionLifetime connectionPruningInterval convertInfinityDateTime "
