@@ -106,6 +106,13 @@ internal sealed class NameSearch(ValueSources sources)
                 Visit(calls[index].Arguments.FirstOrDefault(each => each.Parameter?.Ordinal == parameter.Ordinal)?.Value,
                     formatting, [.. calls.Skip(index + 1)]);
                 break;
+            case IParameterReferenceOperation { Parameter.ContainingSymbol: INamedTypeSymbol { IsExtension: true } block }
+                when Array.FindIndex(calls, call => block.Is(call.TargetMethod.ContainingType.OriginalDefinition)) is >= 0 and var index:
+                Visit(calls[index].Instance, formatting, [.. calls.Skip(index + 1)]);
+                break;
+            case IPropertyReferenceOperation { Property.ContainingType.IsExtension: true } property:
+                VisitAll([property.Instance, .. sources.ValuesOf(property)], formatting, calls);
+                break;
             case IMethodReferenceOperation group:
                 VisitAll(sources.BodyOf(group.Method, group).Results(), formatting, calls);
                 break;
@@ -219,8 +226,7 @@ internal sealed class NameSearch(ValueSources sources)
     private static IEnumerable<IOperation> Elements(IArgumentOperation argument, bool isList) => argument.Value switch
     {
         IArrayCreationOperation { Initializer: { } array } when isList => array.ElementValues,
-        var span when argument.IsImplicit && span.Type?.Name == "ReadOnlySpan" && span.WithoutConversions().IsImplicit =>
-            span.WithoutConversions().ChildOperations,
+        var list when isList && list.WithoutConversions() is ICollectionExpressionOperation collection => collection.Elements,
         var value => [value],
     };
 

@@ -12,6 +12,9 @@ internal static class Operations
             yield return ancestor;
     }
 
+    public static ISymbol? Member(this IOperation operation) =>
+        operation.SemanticModel?.GetEnclosingSymbol((operation.Ancestors().LastOrDefault(each => each is IBlockOperation) ?? operation).Syntax.SpanStart);
+
     /// <summary>Returns all operations of the member that contains this one, including those in its lambdas.</summary>
     public static IEnumerable<IOperation> WholeMember(this IOperation operation) => operation.Ancestors().Last().Descendants();
 

@@ -48,6 +48,7 @@ internal sealed class ValueSources
         IParameterReferenceOperation { Parameter: { ContainingSymbol: IMethodSymbol method } parameter } =>
             method.SelfAndImplemented().Where(each => parameter.Ordinal >= 0 && parameter.Ordinal < each.Parameters.Length)
                 .SelectMany(each => WritesTo(each.Parameters[parameter.Ordinal], reference)),
+        IParameterReferenceOperation when ReceiverOf(reference.Member()) is { } receiver => WritesTo(receiver, reference),
         IFieldReferenceOperation { Field: { IsReadOnly: true } or { DeclaredAccessibility: Accessibility.Private } } field =>
             WritesTo(field.Field, reference),
         IPropertyReferenceOperation { Property: { IsReadOnly: true } property } =>
@@ -92,6 +93,7 @@ internal sealed class ValueSources
     private static (ISymbol? Target, IOperation? Value) AsWrite(IOperation step) => step switch
     {
         IArgumentOperation argument => (argument.Parameter, argument.Value),
+        { Parent: IInvocationOperation call } when call.Instance == step && ReceiverOf(call.TargetMethod) is { } receiver => (receiver, step),
         ICompoundAssignmentOperation append => (VariableOf(append.Target), append),
         IAssignmentOperation assignment => (VariableOf(assignment.Target), assignment.Value),
         { Parent: ITupleOperation { Parent: IDeconstructionAssignmentOperation both } values } when both.Value == values =>
@@ -105,6 +107,12 @@ internal sealed class ValueSources
             (VariableOf(call.Instance), call),
         _ => default,
     };
+
+    // The methods of an extension block share its parameter, but each has its own in the static method that implements it.
+    private static IParameterSymbol? ReceiverOf(ISymbol? member) =>
+        member is IMethodSymbol { MethodKind: MethodKind.Ordinary, IsStatic: false } method
+            ? method.OriginalDefinition.AssociatedExtensionImplementation?.Parameters[0]
+            : null;
 
     private static ISymbol? VariableOf(IOperation? target) => target switch
     {

@@ -43,7 +43,7 @@ internal static class WorkResult<T>
     public static void ThrowIfDeferred(T result, LockRequest request)
     {
         var kind = Declared.IsSealed || result is null ? ResultKind.Finished : ResultKinds.Of(result.GetType());
-        if (kind == ResultKind.Finished && result is ITuple or IReadOnlyCollection<Task>)
+        if (kind == ResultKind.Finished && result is ITuple or IUnion or IReadOnlyCollection<Task>)
             kind = ResultKinds.OfParts(result!);
         if (kind == ResultKind.Finished && !Declared.IsValueType && ResultKinds.WrapsQuery(result))
             kind = ResultKind.Lazy;
@@ -64,14 +64,19 @@ internal static class ResultKinds
 
     public static ResultKind Of(Type type) => Known.GetOrAdd(type, Classify);
 
-    /// <summary>Classifies the members of a tuple, or a collection of tasks. A task that has ended counts as finished.</summary>
+    /// <summary>Classifies the members of a tuple, a union or a collection of tasks. A task that has ended counts as finished.</summary>
     public static ResultKind OfParts(object result)
     {
-        IEnumerable<object?> parts = result is ITuple tuple ? Enumerable.Range(0, tuple.Length).Select(index => tuple[index]) : (IEnumerable<Task>)result;
+        IEnumerable<object?> parts = result switch
+        {
+            ITuple tuple => Enumerable.Range(0, tuple.Length).Select(index => tuple[index]),
+            IUnion union => [union.Value],
+            _ => (IEnumerable<Task>)result,
+        };
         return parts.Select(part => part switch
         {
             null or Task { IsCompleted: true } => ResultKind.Finished,
-            ITuple or IReadOnlyCollection<Task> => OfParts(part),
+            ITuple or IUnion or IReadOnlyCollection<Task> => OfParts(part),
             _ => Of(part.GetType()),
         }).FirstOrDefault(kind => kind != ResultKind.Finished);
     }

@@ -18,6 +18,17 @@ public sealed partial class AnalyzerTests
             public static string Prefixed(string key) => Wrap(key);
             static string Wrap(string key) => $"lock:{key}";
         }
+        static class Extensions
+        {
+            extension(string key)
+            {
+                public string Prefixed() => "lock:" + key;
+                public string InShop => "shop:" + key;
+                public void Enter(ILockProvider locks) => locks.Acquire(key);
+                public void Print() => Console.WriteLine(key);
+            }
+            extension<T>(T value) { public string AsKey() => $"of:{value}"; }
+        }
         record Slot(int Room, DateOnly Day);
         record Money(decimal Amount) { public override string ToString() => $"{Amount} EUR"; }
         class Order { public string Number { get; set; } }
@@ -76,6 +87,10 @@ public sealed partial class AnalyzerTests
     [InlineData("""Keys.Prefixed($"{day}")""")]
     [InlineData("Keys.Pair(id, day)")]
     [InlineData("""Convert.ToHexString(System.Security.Cryptography.SHA256.HashData(Encoding.UTF8.GetBytes($"{day}")))""")]
+    [InlineData("""$"{day}".Prefixed()""")]
+    [InlineData("""$"{day}".InShop""")]
+    [InlineData("day.AsKey()")]
+    [InlineData("""string.Join(":", ["k", day])""")]
     [InlineData("Today")]
     [InlineData("Key")]
     public Task ANameThatDependsOnTheCultureIsAnError(string name) => AssertRefusedWithAFixAsync($"locks.Acquire({name});");
@@ -93,6 +108,7 @@ public sealed partial class AnalyzerTests
     [InlineData("""http.GetLock($"k:{day}");""")]
     [InlineData("""new Fence(null, $"k:{day}");""")]
     [InlineData("""keys.Enter($"k:{day}");""")]
+    [InlineData("""$"k:{day}".Enter(locks);""")]
     [InlineData("""var name = $"k:{day}"; var alias = name; locks.Acquire(alias);""")]
     [InlineData("""var name = "k:"; if (id > 0) name += price; locks.Acquire(name);""")]
     [InlineData("""var name = new StringBuilder(); name.Append("k:").AppendFormat("{0}", day); locks.Acquire(name.ToString());""")]
@@ -121,6 +137,7 @@ public sealed partial class AnalyzerTests
     [InlineData("""locks.Acquire($"{price}" == text ? "a" : "b");""")]
     [InlineData("""locks.Acquire(new("k") { Label = $"report of {day}" });""")]
     [InlineData("""Console.WriteLine(Keys.Prefixed($"{day}") + Keys.Of(day)); locks.Acquire(Keys.Prefixed(text) + Keys.Of(id));""")]
+    [InlineData("""($"{day}".Prefixed() + day.AsKey() + $"{day}".InShop).Print(); (text.Prefixed() + id.AsKey() + text.InShop).Enter(locks);""")]
     [InlineData("""var name = $"{day}"; name = text; locks.Acquire(name); name += price;""")]
     [InlineData("""order.Number = $"{time}"; locks.Acquire(order.Number);""")]
     [InlineData("""locks.Acquire(Keys.Safe(day) + Keys.SafeJoin("k", price));""")]

@@ -219,6 +219,18 @@ public sealed class EndpointTests
         Assert.Equal(["200"], Replies("unlocked").Select(reply => reply.Key));
     }
 
+    [Theory, InlineData(202), InlineData(409)]
+    public async Task OpenApiIgnoresAResponseWithoutAType(int status)
+    {
+        await using var app = await WebApp.StartAsync(services => services.AddPawl(NewMemoryUrl()).AddOpenApi(), host =>
+        {
+            host.MapOpenApi();
+            host.MapGet("untyped", () => Results.Ok()).WithMetadata(new ProducesResponseTypeMetadata(status)).WithLock("k");
+        });
+        var paths = JsonNode.Parse(await app.Client.GetStringAsync("/openapi/v1.json"))!["paths"]!;
+        Assert.Equal(["200", "409", "503"], paths["/untyped"]!["get"]!["responses"]!.AsObject().Select(reply => reply.Key).Order());
+    }
+
     [Theory, MemberData(nameof(Styles))]
     public async Task RepliesCanBeCustomized(string style)
     {

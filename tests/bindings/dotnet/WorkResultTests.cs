@@ -9,6 +9,8 @@ public sealed class WorkResultTests : IDisposable
 {
     private readonly ServiceProvider services = new ServiceCollection().AddPawl(NewMemoryUrl()).BuildServiceProvider();
 
+    private union Outcome(string, IQueryable<int>, Task);
+
     public static TheoryData<string> Methods =>
         ["RunAsync", "RunAsync with handle", "TryRunAsync", "TryRunAsync with handle", "RunAndHoldAsync", "RunAndHold"];
 
@@ -78,6 +80,9 @@ public sealed class WorkResultTests : IDisposable
         var running = new TaskCompletionSource<int>().Task;
         await AssertRefused(new List<Task<int>> { Task.FromResult(1), running });
         await AssertRefused((1, new Task[] { running }));
+        await AssertRefused<Outcome>(list.AsQueryable());
+        await AssertRefused((1, (Outcome)running));
+        await RunAsync<Outcome>(method, "finished");
         Assert.Null(await Store.InspectAsync("k"));
 
         async Task AssertRefused<T>(T result) =>

@@ -26,9 +26,9 @@ internal sealed class LockApiDescription(IServiceProvider services) : IApiDescri
     /// </summary>
     public static void AddReplies(IList<object> metadata)
     {
-        var declared = metadata.OfType<IProducesResponseTypeMetadata>().Select(reply => reply.StatusCode)
+        // The API explorer drops a response without a type, and infers the 200 only if no other response is declared.
+        var declared = metadata.OfType<IProducesResponseTypeMetadata>().Where(reply => reply.Type is not null).Select(reply => reply.StatusCode)
             .Concat(metadata.OfType<IApiResponseMetadataProvider>().Select(reply => reply.StatusCode)).ToList();
-        // The API explorer infers the 200 only for an endpoint that declares no response.
         if (declared.Count == 0)
             metadata.Add(new ProducesResponseTypeMetadata(StatusCodes.Status200OK, typeof(void)));
         foreach (var status in Statuses.Except(declared))
