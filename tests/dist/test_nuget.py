@@ -24,7 +24,6 @@ import packages as packer
 pytestmark = pytest.mark.xdist_group("nuget")
 
 PACKAGES = library.DIST / "packages"
-WINDOWS_HOST = "-p:AppHostRuntimeIdentifier=win-x64"
 
 CONSOLE = """using Microsoft.Extensions.DependencyInjection;
 using Pawl;
@@ -126,8 +125,11 @@ def test_portable_application_on_linux(console):
 
 
 @pytest.fixture(scope="module")
-def windows_command(tmp_path_factory):
-    """The command that starts a portable application, on a runtime made from NuGet's packs."""
+def on_windows(tmp_path_factory):
+    """A function that returns the command for a portable application's folder.
+
+    The shared runtime is made from NuGet's packs. They lack dotnet.exe, so app.exe starts app.dll.
+    """
     root = tmp_path_factory.mktemp("windows-dotnet")
     web = dotnet_sdk.Application(root, PACKAGES, "return;", ["Pawl.AspNetCore"])
     output = web.publish("-r", "win-x64", "--self-contained")
@@ -139,19 +141,21 @@ def windows_command(tmp_path_factory):
             shutil.copytree(part, root / "shared" / name / version, dirs_exist_ok=True)
     (root / "host/fxr" / version).mkdir(parents=True)
     shutil.copy(output / "hostfxr.dll", root / "host/fxr" / version)
-    return ["env", f"DOTNET_ROOT=Z:{root}", *runners.wine(), "app.exe"]
+    wine = ["env", f"DOTNET_ROOT=Z:{root}", *runners.wine()]
+    return lambda folder: [*wine, shutil.copy(output / "app.exe", folder)]
 
 
 @needs("win-x64")
-def test_leader_job_and_dashboard_under_wine(windows_command, tmp_path):
+def test_leader_job_and_dashboard_under_wine(on_windows, tmp_path):
     app = dotnet_sdk.Application(tmp_path, PACKAGES, HOSTED, HOSTED_PACKAGES)
-    assert_holds_lock(*windows_command, cwd=app.publish(WINDOWS_HOST))
+    assert_holds_lock(*on_windows(app.publish()), cwd=app.output)
 
 
 @needs("win-x64")
-def test_portable_application_under_wine(windows_command, console):
-    assert_holds_lock(*windows_command, cwd=console.publish(WINDOWS_HOST))
-    done = run(*windows_command, "zookeeper://localhost", cwd=console.output)
+def test_portable_application_under_wine(on_windows, console):
+    command = on_windows(console.publish())
+    assert_holds_lock(*command, cwd=console.output)
+    done = run(*command, "zookeeper://localhost", cwd=console.output)
     assert done.returncode != 0 and "ZooKeeper is not available on Windows" in done.stderr
 
 
