@@ -7,7 +7,8 @@ public static class LockProviderExtensions
     /// <remarks>
     /// <b>Commit inside the work.</b> The lock is released when the work returns, or when a surrounding
     /// <c>TransactionScope</c> ends. If the caller or a unit of work commits after that, the next holder can read old
-    /// data. Use <see cref="IScopedLocks"/> in that case.
+    /// data. Use <see cref="IScopedLocks"/> in that case. If the work returns a lazy <c>IEnumerable</c>, it is
+    /// enumerated under the lock, and the caller gets an array.
     /// </remarks>
     /// <param name="locks">The provider.</param>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>
@@ -28,7 +29,10 @@ public static class LockProviderExtensions
     /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. Or its type is lazy, such as
     /// <c>IQueryable</c> or <c>IAsyncEnumerable</c>. The lock is not acquired.
     /// </exception>
-    /// <exception cref="LockUsageException">The work has returned a query or an iterator, for example as <c>IEnumerable</c>.</exception>
+    /// <exception cref="LockUsageException">
+    /// The result cannot be finished under the lock. It is a lazy sequence of more than 1,000,000 elements, or contains
+    /// a running task, or a query that an array cannot replace, as in <c>Results.Ok(query)</c>.
+    /// </exception>
     public static async Task<T> RunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan? timeout = null,
         CancellationToken cancellationToken = default)
@@ -72,7 +76,10 @@ public static class LockProviderExtensions
     /// an await. The result of <c>await Task.WhenAny(...)</c> is a task too. Or its type is lazy, such as
     /// <c>IQueryable</c> or <c>IAsyncEnumerable</c>. The lock is not acquired.
     /// </exception>
-    /// <exception cref="LockUsageException">The work has returned a query or an iterator, for example as <c>IEnumerable</c>.</exception>
+    /// <exception cref="LockUsageException">
+    /// The result cannot be finished under the lock. It is a lazy sequence of more than 1,000,000 elements, or contains
+    /// a running task, or a query that an array cannot replace, as in <c>Results.Ok(query)</c>.
+    /// </exception>
     public static async Task<(bool Ran, T? Result)> TryRunAsync<T>(this ILockProvider locks, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, TimeSpan timeout = default,
         CancellationToken cancellationToken = default)
@@ -115,7 +122,8 @@ public static class LockProviderExtensions
                 using var stop = CancellationTokenSource.CreateLinkedTokenSource(handle.LostToken, cancellationToken);
                 stop.Token.ThrowIfCancellationRequested();
                 result = await work(handle, stop.Token).ConfigureAwait(false);
-                WorkResult<T>.ThrowIfDeferred(result, request);
+                // The work may have committed, so the caller's token must not interrupt the enumeration of its result.
+                result = WorkResult<T>.Finish(result, request, handle.LostToken);
             }
         }
         catch (Exception error) when (error is not LockLostException && handle.LostToken.IsCancellationRequested)

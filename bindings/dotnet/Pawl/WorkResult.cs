@@ -7,7 +7,7 @@ using System.Runtime.CompilerServices;
 
 namespace Pawl;
 
-/// <summary>Refuses a result that would do its work after the lock has been released.</summary>
+/// <summary>Finishes or refuses a result that would do its work after the lock has been released.</summary>
 /// <remarks>
 /// <c>async ct => WorkAsync(ct)</c> lacks an await, but compiles without a warning. Its result is the unfinished task.
 /// A query or an iterator runs only when the caller enumerates it.
@@ -38,17 +38,26 @@ internal static class WorkResult<T>
             throw new ArgumentException(LazyMessage, "work");
     }
 
-    /// <summary>Checks the actual result, because an <c>IEnumerable</c> or an <c>object</c> can be finished or not.</summary>
-    /// <exception cref="LockUsageException">The result, or a part of it, is awaitable, a query or an iterator.</exception>
-    public static void ThrowIfDeferred(T result, LockRequest request)
+    /// <summary>
+    /// Returns the result with its lazy sequences enumerated. Call it under the lock. It looks at the actual value,
+    /// because an <c>IEnumerable</c> or an <c>object</c> can be finished or not.
+    /// </summary>
+    /// <exception cref="LockUsageException">A part of the result is awaitable, or must stay lazy.</exception>
+    public static T Finish(T result, LockRequest request, CancellationToken lost)
     {
-        var kind = Declared.IsSealed || result is null ? ResultKind.Finished : ResultKinds.Of(result.GetType());
-        if (kind == ResultKind.Finished && result is ITuple or IUnion or IReadOnlyCollection<Task>)
-            kind = ResultKinds.OfParts(result!);
-        if (kind == ResultKind.Finished && !Declared.IsValueType && ResultKinds.WrapsQuery(result))
-            kind = ResultKind.Lazy;
-        if (kind != ResultKind.Finished)
-            throw new LockUsageException(kind == ResultKind.Lazy ? LazyMessage : AwaitableMessage(AwaitFix)) { LockName = request.ToString() };
+        if (Declared.IsValueType && result is not (ITuple or IUnion or IReadOnlyCollection<Task>))
+            return result;
+        var kind = ResultKinds.OfValue(result);
+        if (kind == ResultKind.Lazy)
+        {
+            result = (T)new LazySequences(request, lost).Enumerate(result, typeof(T))!;
+            kind = ResultKinds.OfValue(result);
+        }
+        return kind == ResultKind.Finished ? result
+            : throw new LockUsageException(kind == ResultKind.Lazy ? LazyMessage : AwaitableMessage(AwaitFix))
+            {
+                LockName = request.ToString(),
+            };
     }
 
     private static string AwaitableMessage(string fix) => $"The work's result is a task, which could continue without the lock. {fix}";
@@ -64,27 +73,31 @@ internal static class ResultKinds
 
     public static ResultKind Of(Type type) => Known.GetOrAdd(type, Classify);
 
-    /// <summary>Classifies the members of a tuple, a union or a collection of tasks. A task that has ended counts as finished.</summary>
-    public static ResultKind OfParts(object result)
+    /// <summary>Classifies a value together with its parts. A part that is an ended task counts as finished.</summary>
+    public static ResultKind OfValue(object? value) =>
+        value is null ? ResultKind.Finished
+        : Of(value.GetType()) is var kind and not ResultKind.Finished ? kind
+        : WrapsQuery(value) ? ResultKind.Lazy
+        : PartsOf(value).Where(part => part is not Task { IsCompleted: true }).Select(OfValue)
+            .FirstOrDefault(each => each != ResultKind.Finished);
+
+    /// <summary>Returns the members of a tuple, a union or a collection of tasks. Other values have none.</summary>
+    public static object?[] PartsOf(object value) => value switch
     {
-        IEnumerable<object?> parts = result switch
-        {
-            ITuple tuple => Enumerable.Range(0, tuple.Length).Select(index => tuple[index]),
-            IUnion union => [union.Value],
-            _ => (IEnumerable<Task>)result,
-        };
-        return parts.Select(part => part switch
-        {
-            null or Task { IsCompleted: true } => ResultKind.Finished,
-            ITuple or IUnion or IReadOnlyCollection<Task> => OfParts(part),
-            _ => Of(part.GetType()),
-        }).FirstOrDefault(kind => kind != ResultKind.Finished);
-    }
+        ITuple tuple => [.. Enumerable.Range(0, tuple.Length).Select(index => tuple[index])],
+        IUnion union => [union.Value],
+        IReadOnlyCollection<Task> tasks => [.. tasks],
+        _ => [],
+    };
 
     /// <summary>Returns whether an HTTP result, such as <c>Results.Ok(query)</c>, or an anonymous object contains a query.</summary>
     /// <remarks>Other iterators are accepted there, because they usually project a finished list into a reply.</remarks>
-    public static bool WrapsQuery(object? result) => result is not null && Array.Exists(Contents.GetOrAdd(result.GetType(), FindContents),
-        property => property.GetValue(result) is var value && (value is IQueryable and not EnumerableQuery || WrapsQuery(value)));
+    private static bool WrapsQuery(object value) =>
+        Contents.GetOrAdd(value.GetType(), FindContents) is [_, ..] properties
+        && properties.Select(property => property.GetValue(value)).Any(HasQuery);
+
+    private static bool HasQuery(object? value) => value is IQueryable and not EnumerableQuery
+        || (value is not null && (WrapsQuery(value) || Array.Exists(PartsOf(value), HasQuery)));
 
     [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = "Nobody serializes a trimmed property.")]
     private static PropertyInfo[] FindContents(Type type) =>

@@ -11,6 +11,8 @@ public sealed class WorkResultTests : IDisposable
 
     private union Outcome(string, IQueryable<int>, Task);
 
+    private union Reply(IResult, IEnumerable<int>);
+
     public static TheoryData<string> Methods =>
         ["RunAsync", "RunAsync with handle", "TryRunAsync", "TryRunAsync with handle", "RunAndHoldAsync", "RunAndHold"];
 
@@ -62,20 +64,70 @@ public sealed class WorkResultTests : IDisposable
     }
 
     [Theory, MemberData(nameof(ReleasingMethods))]
-    public async Task ALazyValueIsRefusedWhateverItsDeclaredType(string method)
+    public async Task ALazySequenceIsEnumeratedOnceUnderTheLock(string method)
+    {
+        List<bool> wasLocked = [];
+        var lazy = Iterate().Where(_ =>
+        {
+            wasLocked.Add(Store.InspectAsync("k").Result is not null);
+            return true;
+        });
+        foreach (var each in new[] { lazy, lazy.Select(i => i), lazy.Order(), lazy.AsQueryable(), lazy.AsParallel() })
+        {
+            AssertEnumerated(await RunAsync(method, each));
+            AssertEnumerated(await RunAsync<IEnumerable>(method, each));
+            AssertEnumerated(await RunAsync<object>(method, each));
+            AssertEnumerated((await RunAsync(method, ((string?)null, Tuple.Create(each)))).Item2.Item1);
+            AssertEnumerated((await RunAsync<Reply>(method, new(each))).Value);
+        }
+        Assert.Equal(["1"], (await RunAsync<IEnumerable<object>>(method, Iterate().Select(i => $"{i}")))!);
+
+        void AssertEnumerated(object? result)
+        {
+            Assert.Equal([1], (IEnumerable<int>)result!);
+            Assert.Equal([true], wasLocked);
+            wasLocked.Clear();
+        }
+    }
+
+    [Fact]
+    public async Task AnEndlessSequenceIsRefusedAtItsBound()
+    {
+        Assert.Equal(1_000_000, (await RunAsync("RunAsync", Enumerable.InfiniteSequence(0, 1).Take(1_000_000)))!.Count());
+        var error = await Assert.ThrowsAsync<LockUsageException>(
+            () => RunAsync("RunAsync", Enumerable.InfiniteSequence(0, 1)));
+        Assert.Contains("1,000,000", error.Message);
+        Assert.Null(await Store.InspectAsync("k"));
+    }
+
+    [Fact]
+    public async Task ALossEndsTheEnumeration()
+    {
+        var elements = 0;
+        await Assert.ThrowsAsync<LockLostException>(() => Store.RunAsync(new("k") { MaxHold = Seconds(1) },
+            async (handle, _) => Enumerable.Range(0, 3).Select(_ => (elements++, handle.LostToken.WaitHandle.WaitOne()))));
+        Assert.InRange(elements, 0, 1);
+    }
+
+    [Fact]
+    public async Task ACallerThatCancelsAfterTheCommitGetsTheSequence()
+    {
+        using var caller = new CancellationTokenSource();
+        Assert.Equal([1], await Store.RunAsync("k", async _ =>
+        {
+            await caller.CancelAsync();
+            return Iterate();
+        }, cancellationToken: caller.Token));
+    }
+
+    [Theory, MemberData(nameof(ReleasingMethods))]
+    public async Task AValueThatCannotBeFinishedIsRefused(string method)
     {
         List<int> list = [1];
-        foreach (var lazy in new[] { Iterate(), list.Select(i => i), list.Where(i => i > 0), list.Order(), list.AsQueryable(), list.AsParallel() })
-        {
-            await AssertRefused(lazy);
-            await AssertRefused<IEnumerable>(lazy);
-            await AssertRefused<object>(lazy);
-        }
-        await AssertRefused(list.GroupBy(i => i));
-        await AssertRefused(Directory.EnumerateFiles("."));
+        await AssertRefused(list.Select<int, Task>(_ => throw new InvalidOperationException("A task was started.")));
         await AssertRefused<object>(IterateAsync());
         await AssertRefused<object>(Task.CompletedTask);
-        await AssertRefused((1, Iterate()));
+        await AssertRefused((1, Iterate().Order()));
         await AssertRefused<object>((1, Tuple.Create(list.AsQueryable())));
         var running = new TaskCompletionSource<int>().Task;
         await AssertRefused(new List<Task<int>> { Task.FromResult(1), running });
@@ -96,6 +148,9 @@ public sealed class WorkResultTests : IDisposable
         object[] unfinished = [Results.Ok(query), new OkObjectResult(new { Items = query }), new ActionResult<object>(Results.Json(query))];
         foreach (var result in unfinished)
             await Assert.ThrowsAsync<LockUsageException>(() => RunAsync("RunAsync", result));
+        await Assert.ThrowsAsync<LockUsageException>(() => RunAsync("RunAsync", (1, Results.Ok(query))));
+        await Assert.ThrowsAsync<LockUsageException>(() => RunAsync("RunAsync", new Reply(Results.Ok(query))));
+        await Assert.ThrowsAsync<LockUsageException>(() => RunAsync("RunAsync", Results.Ok((1, query))));
 
         List<int> list = [1];
         object[] finished = [Results.Ok(list.Select(i => i)), Results.NoContent(), new OkObjectResult(new { Items = list.AsQueryable() })];
