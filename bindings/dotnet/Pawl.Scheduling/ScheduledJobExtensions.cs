@@ -15,6 +15,7 @@ public static class ScheduledJobExtensions
     /// </summary>
     /// <remarks>
     /// <para>
+    /// No run starts before the host has started all of its services.
     /// A run starts late if the previous run has not ended, if the store is unavailable, or after a restart of the
     /// application during which the store has provably kept its data. It is logged as missed if it has not started when
     /// the next run is due, or after half of <see cref="ScheduledJobOptions.MinHold"/>. A run that has started is never

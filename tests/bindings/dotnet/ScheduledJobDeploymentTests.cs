@@ -57,6 +57,56 @@ public sealed class ScheduledJobDeploymentTests : IAsyncDisposable
     }
 
     [Fact]
+    public async Task ARunThatIsDueDuringTheStartWaitsForIt()
+    {
+        var migration = new TaskCompletionSource();
+        var start = await StartUntilDueAsync(migration.Task);
+        migration.SetResult();
+        await start;
+        await Eventually(() => log.Named("JobFinished").Any());
+        AssertOutcome([Due], failures: 0);
+    }
+
+    [Fact]
+    public async Task AnInstanceThatNeverStartsLeavesTheRunToOthers()
+    {
+        var migration = new TaskCompletionSource();
+        var start = await StartUntilDueAsync(migration.Task);
+        migration.SetException(new IOException());
+        await Assert.ThrowsAsync<IOException>(() => start);
+        await hosts[0].StopAsync();
+        Assert.True(hosts[0].Services.GetServices<IHostedService>().OfType<BackgroundService>().Single()
+            .ExecuteTask!.IsCompletedSuccessfully);
+        Assert.Empty(await store.ListAsync("*"));
+    }
+
+    [Theory, InlineData(false), InlineData(true)]
+    public async Task ARunThatTheStartOutlastsIsReportedUnlessAnotherInstanceTookIt(bool isTaken)
+    {
+        var migration = new TaskCompletionSource();
+        var start = await StartUntilDueAsync(migration.Task);
+        if (isTaken)
+            await RecordStartOfAnOlderVersionAsync();
+        clock.Now = Due + TimeSpan.FromMinutes(45);
+        migration.SetResult();
+        await start;
+        await CheckpointAsync(Due.AddDays(1));
+        AssertOutcome([], failures: 0, isTaken ? [] : ["JobMayHaveMissed"]);
+    }
+
+    /// <summary>Lets a run fall due while a later hosted service is starting, and returns the unfinished start.</summary>
+    private async Task<Task> StartUntilDueAsync(Task migration)
+    {
+        var start = StartAsync(services => services.AddScheduledJob<Job>("k", Daily)
+            .AddSingleton<IHostedService>(new Migration(migration)));
+        await Eventually(() => log.Named("JobScheduled").Any());
+        clock.Now = Due;
+        await Eventually(() => log.Named("JobDelayed").Any() || !runs.IsEmpty);
+        Assert.Empty(runs);
+        return start;
+    }
+
+    [Fact]
     public async Task AClassOfTheSameNameInAnotherAssemblyIsADifferentJob()
     {
         var assembly = System.Reflection.Emit.AssemblyBuilder.DefineDynamicAssembly(new("Billing"), System.Reflection.Emit.AssemblyBuilderAccess.Run);
@@ -284,6 +334,13 @@ public sealed class ScheduledJobDeploymentTests : IAsyncDisposable
             await Task.Delay(Seconds(0.5), ct);
             check();
         }
+
+        public Task StopAsync(CancellationToken ct) => Task.CompletedTask;
+    }
+
+    private sealed class Migration(Task work) : IHostedService
+    {
+        public Task StartAsync(CancellationToken ct) => work;
 
         public Task StopAsync(CancellationToken ct) => Task.CompletedTask;
     }
