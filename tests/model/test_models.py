@@ -101,6 +101,10 @@ MODELS = {
             (["NO_CLAIM"], False),
             (["NO_RELIST"], False),
             (["NO_UNLIST"], False),
+            (["NO_LASTING"], False),
+            (["NO_RESTORE"], False),
+            (["EARLY_END"], False),
+            (["EARLY_PRUNE"], False),
         ],
     ),
     "reentry": (
