@@ -134,6 +134,27 @@ def test_dotnet_client_agrees(client):
     )
 
 
+@pytest.mark.slow
+@pytest.mark.xdist_group("parsers")
+def test_every_option_of_stackexchange_redis_is_known():
+    [names] = parse_with_dotnet("StackExchange.Redis.Keywords", ["list"])
+    assert len(names) > 40
+    refused = {
+        name
+        for name in names
+        if all(
+            isinstance(result, str)
+            for result in parse_with_pawl(
+                f"cache:6379,ssl=true,password=Pw1,serviceName=main,{name}={value}"
+                for value in ("1", "false", "Tls12")
+            )
+        )
+    }
+    # The first two choose the route or the security settings. The Sentinel backend takes the
+    # others, after the steps that parse_with_pawl() runs.
+    assert refused == {"tunnel", "defaults", "sentinelUser", "sentinelPassword"}
+
+
 def test_redis_py_agrees():
     rng = random.Random(1)
     assert_same_meaning(

@@ -51,9 +51,9 @@ static const char ignored[] =
     /* StackExchange.Redis */
     "abortConnect allowAdmin channelPrefix configChannel configCheckSeconds connectRetry "
     "highIntegrity highPriorityThreads keepAlive maintMovingEndpointType maintNotifications "
-    "maintPostEventRelaxed maintRelaxedTimeout maintRelaxedWindowMax preserveAsyncOrder protocol "
-    "proxy resolveDns setLib sharedSubscriptionConnection tcpKeepAlive tieBreaker "
-    "topologyRefreshSeconds version writeBuffer "
+    "maintPostEventRelaxed maintRelaxedTimeout maintRelaxedWindowMax maxReplySize "
+    "preserveAsyncOrder protocol proxy resolveDns setLib sharedSubscriptionConnection "
+    "tcpKeepAlive tieBreaker topologyRefreshSeconds version writeBuffer "
     /* CSRedis and FreeRedis */
     "asyncPipeline autoDispose encoding exitAutoDisposePool ftDialect ftLanguage idleTimeout "
     "maxPoolSize minPoolSize poolSize preheat retry sendTimeout subscribeReadBytes "

@@ -12,6 +12,7 @@ while (Console.ReadLine() is { } line)
     Console.WriteLine(JsonSerializer.Serialize(args[0] switch
     {
         "StackExchange.Redis" => ParseStackExchange(line),
+        "StackExchange.Redis.Keywords" => ListStackExchangeKeywords(),
         "CSRedis" => ParseCSRedis(line),
         "Npgsql" => ParseNpgsql(line),
         "Npgsql.Keywords" => ListNpgsqlKeywords(),
@@ -36,6 +37,9 @@ static object ParseStackExchange(string text)
     });
     return Describe(hosts, options.User, options.Password, options.DefaultDatabase ?? 0, options.Ssl, options.ServiceName);
 }
+
+static object ListStackExchangeKeywords() => typeof(ConfigurationOptions).GetNestedType("OptionKeys", Hidden)!
+    .GetFields(BindingFlags.Static | Hidden).Where(field => field.IsLiteral).Select(field => field.GetRawConstantValue());
 
 // The pool would connect. Its policy only parses, and then fails to preheat a pool that it lacks.
 static object ParseCSRedis(string text)
