@@ -84,6 +84,9 @@ struct pawl_lock_info {
     /* Nonzero if only a minority of a Redlock's servers has shown the holder, and too many others
      * have not replied. The lock may then be free, so this state proves nothing. */
     int unconfirmed;
+    /* Nonzero if Redis has evicted the lock's key. The lock is still held. Its holders are shown as
+     * usual, unless they are unknown: see PAWL_HOLDER_EVICTED. */
+    int evicted;
 };
 
 /**
@@ -118,8 +121,11 @@ enum pawl_holder_state {
     PAWL_HOLDER_IN_TRANSACTION,
     /* A renewal is overdue: the holder is dead, paused or disconnected. */
     PAWL_HOLDER_LATE,
-    PAWL_HOLDER_CORRUPT,  /* The lock has more holders than its limit. */
-    PAWL_HOLDER_NO_EXPIRY /* The lock stays taken until somebody deletes it. */
+    PAWL_HOLDER_CORRUPT,   /* The lock has more holders than its limit. */
+    PAWL_HOLDER_NO_EXPIRY, /* The lock stays taken until somebody deletes it. */
+    /* Redis has evicted the lock, and pawl has no copy of it. The entry stands for all its holders,
+     * and only remaining_ms is known. The lock stays busy for at most that time. */
+    PAWL_HOLDER_EVICTED
 };
 
 /**

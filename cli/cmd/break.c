@@ -90,6 +90,12 @@ static void print_consequences(const struct break_command *b, const struct pawl_
     int64_t left_ms = holder->remaining_ms < 0 ? holder->lease_ms : holder->remaining_ms;
     const char *interval = format_duration(holder->lease_ms / 3);
 
+    if (holder_verdict(&b->info, holder) == VERDICT_EVICTED) {
+        (void)fprintf(stderr, "'%s': %s\n", b->display_name, verdict_text(&b->info, holder));
+        if (b->now)
+            (void)fputs(_("DANGER: its holders may still be working.\n"), stderr);
+        return;
+    }
     (void)fprintf(stderr, _("'%s' is held by %s: %s\n"), b->display_name, holder->owner,
                   verdict_text(&b->info, holder));
     if (holder_verdict(&b->info, holder) == VERDICT_MIN_HOLD || holder->in_transaction)
@@ -133,8 +139,8 @@ static int confirm(const struct break_command *b)
 }
 
 /* Breaks the lock of @holder, but not that of a new holder that took over while the user was
- * confirming. The store checks this by the fencing token. Another library's lock has no token, so
- * it is inspected again first. */
+ * confirming. The store checks this by the fencing token. Another library's lock has no token, nor
+ * has an evicted one whose holders are unknown, so it is inspected again first. */
 static int force_release(const struct break_command *b, const struct pawl_owner_info *holder)
 {
     unsigned flags = (b->now ? PAWL_FORCE_NOW : 0u) | (b->foreign ? PAWL_FORCE_FOREIGN : 0u);

@@ -453,7 +453,7 @@ static void check_renewal(const struct pawl_lock_info *info, bool has_symptom)
         [VERDICT_LATE] = LEVEL_WARN,           [VERDICT_DEAD] = LEVEL_WARN,
         [VERDICT_CORRUPT] = LEVEL_FAIL,        [VERDICT_NO_EXPIRY] = LEVEL_FAIL,
         [VERDICT_MIN_HOLD] = LEVEL_OK,         [VERDICT_FIXED] = LEVEL_OK,
-        [VERDICT_IN_TRANSACTION] = LEVEL_WARN,
+        [VERDICT_IN_TRANSACTION] = LEVEL_WARN, [VERDICT_EVICTED] = LEVEL_WARN,
     };
     const struct pawl_owner_info *holder = info_worst_holder(info);
     enum verdict verdict = holder_verdict(info, holder);
@@ -545,7 +545,14 @@ static void check_lock(struct pawl_client *client, const char *name, bool has_sy
     } else if (rc == PAWL_ENOTLOCKED) {
         report_add(LEVEL_OK, pawl_result_name(rc), "%s: '%s'", result_text(rc), display_name);
         suggest_similar_name(name, full_name);
+    } else if (holder_verdict(info, info->holders[0]) == VERDICT_EVICTED) {
+        report_add(LEVEL_WARN, "evicted-lock", "'%s': %s", display_name,
+                   verdict_text(info, info->holders[0]));
+        report_fix(_("if no holder is still working, run: %s"), hint_break(info, ""));
     } else {
+        if (info->evicted)
+            report_add(LEVEL_WARN, "evicted-lock", "%s",
+                       _("Redis has evicted the key, but the lock is still held"));
         check_expiry(info, display_name);
         check_layout(info, display_name);
         if (has_symptom)
@@ -553,8 +560,8 @@ static void check_lock(struct pawl_client *client, const char *name, bool has_sy
         check_holders(info);
         check_renewal(info, has_symptom);
         check_waiters(client, info);
-        pawl_lock_info_free(info);
     }
+    pawl_lock_info_free(info);
 }
 
 /* ==== The command ==== */

@@ -52,6 +52,10 @@ static void print_holder(const struct pawl_lock_info *info, const struct pawl_ow
 {
     const char *left = format_duration(holder->remaining_ms);
 
+    if (holder_verdict(info, holder) == VERDICT_EVICTED) {
+        print_field(_("state"), "%s", verdict_text(info, holder));
+        return;
+    }
     print_field(_("owner"), "%s", holder->owner);
     print_field(_("count"), "%" PRId64, holder->count);
     if (info->kind == PAWL_KIND_PAWL)
@@ -75,6 +79,8 @@ static void print_lock(const struct pawl_lock_info *info)
     print_field(_("lock"), "%s", format_name(info->name, info->name_len));
     print_field(_("kind"), info->kind == PAWL_KIND_PAWL ? "%s" : _("%s of another client"),
                 info->layout);
+    if (info->evicted)
+        print_field(_("key"), "%s", _("Redis has evicted the key, but the lock is still held"));
     print_field(_("mode"), "%s", mode_name(info->mode));
     if (info->mode == PAWL_MODE_SEMAPHORE)
         print_field(_("limit"), "%d", info->limit);

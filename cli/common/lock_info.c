@@ -122,6 +122,7 @@ enum verdict holder_verdict(const struct pawl_lock_info *info, const struct pawl
         [PAWL_HOLDER_LATE] = VERDICT_LATE,
         [PAWL_HOLDER_CORRUPT] = VERDICT_CORRUPT,
         [PAWL_HOLDER_NO_EXPIRY] = VERDICT_NO_EXPIRY,
+        [PAWL_HOLDER_EVICTED] = VERDICT_EVICTED,
     };
     enum verdict verdict = verdict_of[pawl_holder_state(info, holder)];
     bool should_be_alive =
@@ -175,6 +176,7 @@ const char *verdict_name(enum verdict verdict)
         [VERDICT_ENDING] = N_("ending"),
         [VERDICT_REVOKED] = N_("revoked"),
         [VERDICT_IN_TRANSACTION] = N_("in-transaction"),
+        [VERDICT_EVICTED] = N_("evicted"),
         [VERDICT_LATE] = N_("late"),
         [VERDICT_DEAD] = N_("dead"),
         [VERDICT_CORRUPT] = N_("corrupt"),
@@ -209,6 +211,8 @@ const char *verdict_text(const struct pawl_lock_info *info, const struct pawl_ow
         return _("ended, but a transaction that checked it is still open; free when that ends");
     case VERDICT_REVOKED:
         return format_text(_("revoked by an operator; free within %s"), left);
+    case VERDICT_EVICTED:
+        return format_text(_("evicted by Redis; its holders are unknown; free within %s"), left);
     case VERDICT_LATE:
         return format_text(
             _("not renewed for %s, due every %s: the holder is hung, disconnected or has renewal disabled; expires in %s"),
@@ -274,6 +278,8 @@ const char *break_words(const struct pawl_lock_info *info, const struct pawl_own
      * deleted. */
     if (info->kind != PAWL_KIND_PAWL)
         (void)snprintf(words, BREAK_WORDS_SIZE, "break --now --foreign");
+    else if (holder_verdict(info, holder) == VERDICT_EVICTED)
+        (void)snprintf(words, BREAK_WORDS_SIZE, "break --now");
     else
         (void)snprintf(words, BREAK_WORDS_SIZE, "break --token %" PRIu64, holder->token);
     return words;
@@ -284,7 +290,7 @@ const char *hint_break(const struct pawl_lock_info *info, const char *flags)
     char words[BREAK_WORDS_SIZE];
     const char *command = break_words(info, info_worst_holder(info), words);
 
-    if (info->kind != PAWL_KIND_PAWL && strncmp(flags, " --now", strlen(" --now")) == 0)
+    if (strstr(command, " --now") != NULL && strncmp(flags, " --now", strlen(" --now")) == 0)
         flags += strlen(" --now");
     return hint_command(format_text("%s%s", command, flags), info->name);
 }
@@ -349,6 +355,7 @@ json_t *info_json(const struct pawl_lock_info *info)
     }
     json_set_name(object, info->name, info->name_len);
     set_text(object, "layout", info->layout);
+    (void)json_object_set_new(object, "evicted", json_boolean(info->evicted));
     /* Repeat the fields of the least healthy holder at the top level. Most locks have only one
      * holder, so scripts need not look into the "holders" array. */
     (void)set_holder(object, info, info_worst_holder(info));

@@ -26,6 +26,7 @@ enum verdict {
     /* The hold has ended, but an open database transaction keeps the lock from passing to a
      * waiter. */
     VERDICT_IN_TRANSACTION,
+    VERDICT_EVICTED, /* Redis has evicted the lock, and its holders are unknown */
     VERDICT_LATE,    /* a renewal is overdue */
     VERDICT_DEAD,    /* the holder ran on this host and has exited */
     VERDICT_CORRUPT, /* the lock has more holders than its limit allows */

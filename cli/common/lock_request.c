@@ -231,6 +231,8 @@ static void finish_busy(struct lock_request *request, int result, const struct p
     } else if (result == PAWL_OK &&
                holder_verdict(info, info_worst_holder(info)) == VERDICT_MIN_HOLD) {
         request->busy_reason = min_hold_text(request->args->name, info->holders[0]);
+    } else if (result == PAWL_OK && holder_verdict(info, info->holders[0]) == VERDICT_EVICTED) {
+        request->busy_reason = verdict_text(info, info->holders[0]);
     } else if (result == PAWL_OK && !info_worst_holder(info)->in_transaction) {
         request->busy_reason = NULL; /* an ordinary holder needs no explanation */
     } else if (is_failure(result)) {
@@ -465,6 +467,8 @@ static void report_holder(const char *name, const struct pawl_lock_info *info)
         print_error(_("waiting for '%s': %s"), name, describe_foreign(info));
     else if (info->kind != PAWL_KIND_PAWL)
         print_notice(_("waiting for '%s': %s"), name, describe_foreign(info));
+    else if (holder_verdict(info, first) == VERDICT_EVICTED)
+        print_notice(_("waiting for '%s': %s"), name, verdict_text(info, first));
     else if (first->count == 0)
         print_notice(_("waiting for '%s': held by %s: %s"), name, first->owner,
                      verdict_text(info, first));

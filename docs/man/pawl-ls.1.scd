@@ -35,6 +35,7 @@ that the list may be incomplete. The exit code is still 0.
 - ending: within one lease of the end of its maximum hold time
 - revoked: *pawl-break*(1) has stopped the renewal
 - in-transaction: ended, but a PostgreSQL transaction that checked it is still open
+- evicted: Redis has evicted the lock, and its holders are unknown. It stays busy
 - late: a renewal is overdue
 - dead: the holder ran on this host and has exited
 - corrupt: more holders than the limit

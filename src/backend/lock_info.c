@@ -101,6 +101,8 @@ enum pawl_holder_state pawl_holder_state(const struct pawl_lock_info *info,
         return PAWL_HOLDER_CORRUPT;
     if (info->kind != PAWL_KIND_PAWL)
         return PAWL_HOLDER_FOREIGN;
+    if (info->evicted && holder->token == 0)
+        return PAWL_HOLDER_EVICTED;
     if (holder->in_transaction)
         return PAWL_HOLDER_IN_TRANSACTION;
     if (holder->count == 0 && holder->owner[0] != '\0')

@@ -1,6 +1,8 @@
 /* See check_results.h. */
 #include "check_results.h"
 
+#include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 
 #include "check_store.h"
@@ -120,6 +122,33 @@ static unsigned read_lock(struct sim_world *w, const struct fr_db *db, int lock)
     return facts;
 }
 
+/* An evicted lock is still held if the ledger lists it. Returns the facts that its entry shows. */
+static unsigned observe_ledger(const struct sim_observer *observer, const struct fr_db *db)
+{
+    const struct fr_bytes *lock = &observer->client->w->check->lock[observer->hold.lock].key;
+    struct fr_bytes key = fr_text("pawl:r:{0}:default"), field;
+    const struct fr_entry *marker = fr_peek(db, &key);
+    const struct fr_bytes *entry;
+    char text[TEXT_MAX];
+    unsigned facts = 0;
+
+    if (marker == NULL || fr_peek(db, lock) != NULL)
+        return 0;
+    (void)snprintf(text, sizeof text, "=%s", lock->data);
+    field = fr_text(text);
+    entry = fr_hash_get(marker, &field);
+    if (entry == NULL || strtoll(entry->data, NULL, 10) <= fr_now_ms(db))
+        return 0;
+    (void)snprintf(text, sizeof text, "%llu ", (unsigned long long)observer->hold.token);
+    for (const char *at = entry->data; at < entry->data + entry->len; at += strlen(at) + 1) {
+        if (observer->hold.token == 0 || strstr(at, text) != NULL)
+            facts |= HAS_TARGET;
+        if (strstr(at, "@k") != NULL || strstr(at, ":m") != NULL)
+            facts |= IN_MIN_HOLD;
+    }
+    return facts;
+}
+
 static void observe(struct sim_observer *observer, int server, unsigned lock_facts, int64_t now_ms)
 {
     const struct sim_record *record = &observer->client->w->check->observed;
@@ -141,7 +170,7 @@ void sim_observers_update(struct sim_world *w)
         unsigned facts = pawli_list_empty(observers) ? 0 : read_lock(w, db, lock);
 
         FOR_EACH (struct sim_observer, observer, observers, link)
-            observe(observer, w->serving, facts, fr_now_ms(db));
+            observe(observer, w->serving, facts | observe_ledger(observer, db), fr_now_ms(db));
     }
 }
 

@@ -102,6 +102,9 @@ public sealed class LockInfo
     /// <summary>True if the key was not written by pawl, but by another lock library, for example.</summary>
     public bool IsForeign { get; init; }
 
+    /// <summary>True if Redis has evicted the lock's key. The lock is still held.</summary>
+    public bool IsEvicted { get; init; }
+
     /// <summary>True if only a minority of a Redlock's servers has shown the holder, so that the lock may be free.</summary>
     internal bool IsUnconfirmed { get; init; }
 
@@ -159,6 +162,12 @@ public enum LockHolderState
 
     /// <summary>The lock has no expiry, so it stays taken until somebody deletes it.</summary>
     NoExpiry,
+
+    /// <summary>
+    /// Redis has evicted the lock, and pawl has no copy of it, so its holders are unknown. The lock stays busy for at
+    /// most <see cref="LockHolder.Remaining"/>.
+    /// </summary>
+    Evicted,
 }
 
 /// <summary>A caller in a lock's wait queue.</summary>

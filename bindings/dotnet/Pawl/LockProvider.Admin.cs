@@ -143,6 +143,7 @@ public sealed partial class LockProvider : ILockAdmin
             Mode = ToMode(info->mode),
             Limit = info->limit == 0 ? null : info->limit,
             IsForeign = info->kind != Native.KIND_PAWL,
+            IsEvicted = info->evicted != 0,
             IsUnconfirmed = info->unconfirmed != 0,
             Holders = holders,
             HolderCount = (int)info->n_holders,

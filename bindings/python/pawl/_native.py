@@ -125,7 +125,7 @@ class LockInfo(ctypes.Structure):
         *_fields(c_int, "mode limit"),
         *_fields(c_size_t, "n_holders n_waiters holders_len waiters_len"),
         *_fields(POINTER(POINTER(OwnerInfo)), "holders waiters"),
-        ("unconfirmed", c_int),
+        *_fields(c_int, "unconfirmed evicted"),
     ]
 
 

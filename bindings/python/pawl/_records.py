@@ -23,6 +23,7 @@ HolderState = Literal[
     "late",
     "corrupt",
     "no-expiry",
+    "evicted",
 ]
 
 
@@ -124,6 +125,7 @@ class LockInfo:
         waiters: Up to 100 waiters, in queue order.
         holder_count: The number of all holders.
         waiter_count: The length of the store's queue. More callers can wait inside their clients.
+        evicted: Whether Redis has evicted the lock's key. The lock is still held.
     """
 
     name: str
@@ -134,6 +136,7 @@ class LockInfo:
     waiters: tuple[Waiter, ...]
     holder_count: int
     waiter_count: int
+    evicted: bool = False
 
 
 @dataclass(frozen=True)
@@ -257,6 +260,7 @@ def read_lock_info(info: native.LockInfo) -> LockInfo:
         ),
         holder_count=info.n_holders,
         waiter_count=info.n_waiters,
+        evicted=bool(info.evicted),
     )
 
 

@@ -1,6 +1,7 @@
 """An evicted lock is not granted to another while its holder may still work, on any topology."""
 
 import itertools
+import json
 import os
 import threading
 import time
@@ -10,7 +11,8 @@ import pytest
 import redis_format
 from actor import NO_RENEW
 from cases import await_true
-from pawl_cli import pawl
+from pawl_cli import BUSY as EXIT_BUSY
+from pawl_cli import Job, pawl, try_lock
 from stores.cluster import Cluster, slot_of
 from stores.redis import Redis, RedisServer
 from stores.redlock import Redlock
@@ -39,6 +41,14 @@ def cache(request):
         yield store
 
 
+@pytest.fixture
+def evicting(redis):
+    """Like `cache`, for one server only."""
+    redis("CONFIG", "SET", "maxmemory-policy", "volatile-ttl")
+    redis.primaries_in_use = [redis]
+    return redis
+
+
 def used_memory(server):
     return int(server("INFO", "memory").split(b"used_memory:")[1].split()[0])
 
@@ -54,6 +64,21 @@ def evict(server, key="k"):
     server("CONFIG", "SET", "maxmemory", 1)
     await_true(lambda: not server("EXISTS", key), "the eviction")
     server("CONFIG", "SET", "maxmemory", limit)
+
+
+def evict_everywhere(store, key="k"):
+    for server in store.primaries_in_use:
+        evict(server, key)
+
+
+def evict_unlisted(server, actor):
+    """Returns a holder whose lock was evicted before there was a ledger, and is then claimed."""
+    holder = actor(server.url)
+    holder.hold("a")
+    time.sleep(0.3)  # until the last check is out of date
+    evict(server)
+    await_true(lambda: redis_format.listed_locks(server) == {"k"}, "the claim")
+    return holder
 
 
 def start_ledger(store, client):
@@ -78,7 +103,9 @@ def test_evicted_lock_stays_busy_until_its_release(cache, actor, has_warning, fl
         evict(server)
     assert rival.attempt().result == BUSY
     assert rival.attempt("{k}free").result == OK
-    assert holder.release("a") == "PAWL_ELOST_TAKEN"
+    # Only a lock that was listed before its eviction can be restored.
+    was_listed = has_warning or flags == NO_RENEW
+    assert holder.release("a") == (OK if was_listed else "PAWL_ELOST_TAKEN")
     await_true(lambda: rival.attempt().result == OK, "a grant after the release", 5)
 
 
@@ -217,16 +244,205 @@ def test_entries_of_crashed_holders_and_then_the_ledger_go_away(redis, actor):
     await_true(lambda: redis_format.listed_locks(redis) == set(), "the end of the ledger")
 
 
-def test_busy_message_names_the_eviction_and_a_force_release_ends_it(redis, actor):
-    redis("CONFIG", "SET", "maxmemory-policy", "volatile-ttl")
-    redis.primaries_in_use = [redis]
-    holder = actor(redis.url)
-    start_ledger(redis, holder)
+def test_running_holder_keeps_a_lock_that_is_evicted_again_and_again(cache, actor):
+    holder, rival = actor(cache.url), actor(cache.url)
+    start_ledger(cache, rival)
+    token = holder.hold("a", lease=3000).token
+    for _ in range(3):
+        evict_everywhere(cache)
+        await_true(lambda: all(s("EXISTS", "k") for s in cache.primaries_in_use), "the renewal", 5)
+    assert holder.check("a") == OK
+    assert rival.attempt().result == BUSY
+    evict_everywhere(cache)
+    assert holder.release("a") == OK
+    assert rival.attempt().token > token
+
+
+@pytest.mark.parametrize("mode", ["shared=1", "permits=2"])
+def test_evicted_group_is_restored_with_all_its_holders(evicting, actor, mode):
+    first, second, third = (actor(evicting.url, mode) for _ in range(3))
+    rival = third if mode == "permits=2" else actor(evicting.url)
+    start_ledger(evicting, third)
+    first.hold("a", lease=3000)
+    second.hold("b")
+    evict(evicting)
+    await_true(lambda: len(redis_format.owners(evicting, "k")) == 2, "the renewal", 5)
+    assert rival.attempt().result == BUSY
+    evict(evicting)
+    assert second.release("b") == OK
+    assert first.check("a") == first.release("a") == OK
+    assert rival.attempt().result == OK
+
+
+def test_waiter_gets_an_evicted_lock_at_its_release(evicting, actor):
+    holder, waiter = actor(evicting.url), actor(evicting.url)
+    start_ledger(evicting, holder)
     holder.hold("a")
-    evict(redis)
-    assert "evicted" in pawl(redis, "run", "-n", "k", "--", "true").err
-    assert actor(redis.url).query("force", "k") == [OK]
-    pawl(redis, "run", "-n", "k", "--", "true", code=0)
+    waiter.acq("b")
+    holder.await_waiters(1)
+    evict(evicting)
+    time.sleep(1.2)
+    assert not waiter.find("got")
+    assert holder.release("a") == OK
+    assert waiter.got("b", limit=5).result == OK
+
+
+@pytest.mark.parametrize("flags", [["--now"], []], ids=["freed", "revoked"])
+def test_renewal_does_not_undo_a_break_of_an_evicted_lock(evicting, actor, flags):
+    holder = actor(evicting.url)
+    start_ledger(evicting, holder)
+    holder.hold("a", lease=3000)
+    holder.stop()
+    evict(evicting)
+    pawl(evicting, "break", *flags, "--yes", "k", code=0)
+    evict(evicting)
+    holder.resume()
+    holder.await_check("a", "PAWL_ELOST_TAKEN" if flags else "PAWL_ELOST_REVOKED")
+
+
+LASTING = {
+    "min-hold": ["run", "--min-hold", "10m", "k", "--", "true"],
+    "short-min-hold": ["run", "--min-hold", "20s", "k", "--", "true"],
+    "detached": ["acquire", "--lease", "25s", "k"],
+}
+
+
+@pytest.mark.parametrize("kind", LASTING)
+def test_lasting_lock_from_before_the_shortage_stays_busy(cache, kind):
+    pawl(cache, *LASTING[kind], code=0)
+    evict_everywhere(cache)
+    time.sleep(0.3)  # until the last check is out of date
+    pawl(cache, "show", "k", code=0)
+    assert "k" in pawl(cache, "ls", code=0).out.split()
+    pawl(cache, "run", "--wait", "3s", "k", "--", "true", code=EXIT_BUSY)
+
+
+def test_minimum_hold_of_a_killed_job_outlasts_an_eviction(evicting):
+    with Job(evicting, "--min-hold", "10m") as job:
+        job.token()
+    evict(evicting)
+    try_lock(evicting, code=EXIT_BUSY)
+
+
+def test_detached_lock_that_had_to_wait_is_listed(evicting, actor):
+    holder, waiter = actor(evicting.url), actor(evicting.url)
+    holder.hold("a")
+    waiter.acq("b", flags=NO_RENEW)
+    holder.await_waiters(1)
+    holder.release("a")
+    assert waiter.got("b").result == OK
+    waiter.kill()
+    evict(evicting)
+    try_lock(evicting, code=EXIT_BUSY)
+
+
+def test_extension_of_a_fixed_lease_is_listed(evicting, actor):
+    holder = actor(evicting.url)
+    assert holder.acquire("a", lease=4000, flags=NO_RENEW) == OK
+    time.sleep(3)
+    assert holder.query("extends", "a", 1)
+    holder.kill()
+    evict(evicting)
+    try_lock(evicting, code=EXIT_BUSY)
+
+
+def test_late_host_skips_a_job_whose_minimum_hold_was_evicted(evicting):
+    job = ["run", "--on-busy", "skip", "--min-hold", "20s", "k", "--", "echo", "ran"]
+    assert pawl(evicting, *job, code=0).out == "ran\n"
+    evict(evicting)
+    late = pawl(evicting, *job, code=0, seconds=10)
+    assert late.out == "" and "minimum hold ends" in late.err
+
+
+def test_evicted_detached_lock_is_released_by_its_handle(cache):
+    handle = pawl(cache, *LASTING["detached"], code=0).out.strip()
+    evict_everywhere(cache)
+    if isinstance(cache, Redlock):
+        time.sleep(0.3)  # until the last check is out of date
+        try_lock(cache, code=EXIT_BUSY)  # its releases do not check the memory
+        evict_everywhere(cache)
+    pawl(cache, "release", "k", handle, code=0)
+    pawl(cache, "run", "--wait", "3s", "k", "--", "true", code=0)
+
+
+@pytest.mark.parametrize("end", ["release", "break", "del"])
+def test_ended_lasting_lock_does_not_return_when_memory_runs_short(evicting, actor, end):
+    handle = pawl(evicting, *LASTING["detached"], code=0).out.strip()
+    if end == "del":
+        evicting("DEL", "k")
+        pawl(evicting, "show", "k", code=1)
+        try_lock(evicting, "other", code=0)
+    else:
+        words = ["release", "k", handle] if end == "release" else ["break", "--now", "--yes", "k"]
+        pawl(evicting, *words, code=0)
+    nearly_fill(evicting)
+    try_lock(evicting, code=0)
+
+
+def test_lasting_lock_that_was_evicted_before_a_restart_stays_busy(evicting):
+    pawl(evicting, *LASTING["min-hold"], code=0)
+    evict(evicting)
+    evicting("SAVE")
+    evicting.restart()
+    evicting("CONFIG", "SET", "maxmemory-policy", "volatile-ttl")
+    try_lock(evicting, code=EXIT_BUSY)
+
+
+def test_ledger_ends_only_once_lasting_locks_have_their_keys_and_keeps_their_entries(evicting):
+    def end_shortage():
+        redis_format.forget_memory_pressure(evicting)
+        try_lock(evicting, "other", code=0)
+
+    pawl(evicting, *LASTING["min-hold"], code=0)
+    evict(evicting)
+    try_lock(evicting, "other", code=0)
+    end_shortage()
+    try_lock(evicting, code=EXIT_BUSY)
+    end_shortage()
+    assert not redis_format.is_ledger_active(evicting)
+    evict(evicting)
+    try_lock(evicting, code=EXIT_BUSY)
+
+
+def test_entries_of_ended_lasting_locks_do_not_pile_up(redis, actor):
+    client = actor(redis.url)
+    for number in range(1500):
+        client.acq(f"a{number}", f"k{number}", lease=100, flags=NO_RENEW)
+        if number % 50 == 49:
+            client.got(f"a{number}")
+            time.sleep(0.03)
+    assert len(redis_format.listed_locks(redis)) < 500
+
+
+def test_commands_show_an_evicted_lock_with_its_holder_and_write_nothing(evicting):
+    pawl(evicting, *LASTING["detached"], code=0)
+    before = json.loads(pawl(evicting, "--json", "show", "k", code=0).out)
+    evict(evicting)
+    after = json.loads(pawl(evicting, "--json", "show", "k", code=0).out)
+    assert after["evicted"] and not before["evicted"]
+    for field in "owner", "token", "pid", "state", "since_ms":
+        assert after[field] == before[field]
+    assert json.loads(pawl(evicting, "--json", "ls", "k*", code=0).out)[0]["evicted"]
+    assert json.loads(pawl(evicting, "--json", "ls", "other*", code=0).out) == []
+    assert "evicted the key" in pawl(evicting, "show", "k", code=0).out
+    assert not evicting("EXISTS", "k") and not redis_format.is_ledger_active(evicting)
+    assert "evicted the key" in pawl(evicting, "doctor", "k").out
+    evict(evicting)
+    pawl(evicting, "break", "--now", "--yes", "k", code=0)
+    try_lock(evicting, code=0)
+
+
+def test_commands_show_an_evicted_lock_whose_holder_is_unknown(evicting, actor):
+    evict_unlisted(evicting, actor)
+    assert json.loads(pawl(evicting, "--json", "show", "k", code=0).out)["state"] == "evicted"
+    assert "evicted" in pawl(evicting, "ls", code=0).out
+    assert "break --now" in pawl(evicting, "doctor", "k").out
+    skipped = pawl(evicting, "run", "--on-busy", "skip", "--min-hold", "1m", "k", "--", "false")
+    assert skipped.code == 0 and "evicted" in skipped.err
+    pawl(evicting, "break", "--yes", "k", code=0)
+    try_lock(evicting, code=EXIT_BUSY)
+    pawl(evicting, "break", "--now", "--yes", "k", code=0)
+    try_lock(evicting, code=0)
 
 
 def test_flushslot_starts_a_recovery(actor):

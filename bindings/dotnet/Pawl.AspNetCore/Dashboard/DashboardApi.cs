@@ -21,8 +21,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
     private static readonly LockHolderState[] StatesByUrgency =
     [
         LockHolderState.MinHold, LockHolderState.Healthy, LockHolderState.FixedLease, LockHolderState.Foreign,
-        LockHolderState.Ending, LockHolderState.Revoked, LockHolderState.InTransaction, LockHolderState.Late,
-        LockHolderState.Corrupt, LockHolderState.NoExpiry,
+        LockHolderState.Ending, LockHolderState.Revoked, LockHolderState.InTransaction, LockHolderState.Evicted,
+        LockHolderState.Late, LockHolderState.Corrupt, LockHolderState.NoExpiry,
     ];
 
     private readonly SharedScan<LockList> locks = new(

@@ -87,7 +87,7 @@ internal static unsafe partial class Native
         public int mode, limit;
         public nint n_holders, n_waiters, holders_len, waiters_len;
         public OwnerInfo** holders, waiters;
-        public int unconfirmed;
+        public int unconfirmed, evicted;
     }
 
     public struct LockList

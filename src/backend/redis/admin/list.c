@@ -1,4 +1,5 @@
-/* Finds candidate lock names with SCAN. KEYS would block the server.
+/* Finds candidate lock names with SCAN, and evicted ones in the ledger. KEYS would block the
+ * server.
  *
  * The database may also be a cache with millions of hashes. Inspecting one takes a script, which
  * reads its values. So hashes are first ruled out by their field names. Plain commands do that,
@@ -15,6 +16,7 @@
 #include "backend/admin.h"
 #include "backend/redis/admin/admin.h"
 #include "backend/redis/conn/errors.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"
 #include "platform/libc.h"
@@ -39,13 +41,15 @@ struct candidates {
     bool is_ruled_out[BATCH_KEYS];
 };
 
+/* Returns a glob for the ledger's fields. Without PAWLI_LEDGER_PREFIX, it matches the keys. */
 static char *build_glob(const char *prefix, const char *pattern)
 {
-    char *glob = malloc(strlen(prefix) * 2 + strlen(pattern) + 1);
-    char *out = glob;
+    char *glob = malloc(sizeof PAWLI_LEDGER_PREFIX + strlen(prefix) * 2 + strlen(pattern));
+    char *out;
 
     if (glob == NULL)
         return NULL;
+    out = stpcpy(glob, PAWLI_LEDGER_PREFIX);
     for (; *prefix != '\0'; prefix++) {
         if (strchr("*?[]\\", *prefix) != NULL)
             *out++ = '\\';
@@ -166,6 +170,46 @@ static int scan_server(struct pawli_session *session, struct pawli_scan *scan,
     return rc;
 }
 
+/* Adds the locks that the ledger of the current primary lists (lua/lib/ledger.lua). SCAN misses
+ * those whose key was evicted. @glob matches the ledger's fields. A user who may not read the
+ * recovery marker has no ledger, so an error reply is ignored. */
+static int scan_ledger(struct pawli_session *session, struct pawli_scan *scan, const char *prefix,
+                       const char *glob, size_t *n_scanned)
+{
+    char marker[PAWL_NAME_MAX + sizeof PAWLI_DEFAULT_MARKER_SUFFIX], cursor[32] = "0";
+    size_t name_at = strlen(PAWLI_LEDGER_PREFIX) + strlen(prefix);
+    int rc = 0;
+
+    /* In a cluster, the ledger is in the marker's first copy. Elsewhere there are no tags. */
+    (void)pawli_marker_name(prefix, (int)strtol(session->tenure.marker_tags, NULL, 10), marker);
+    if (session->has_short_wait)
+        (void)stpcpy(marker + strlen(marker), PAWLI_DEFAULT_MARKER_SUFFIX);
+    else if (session->recovery_period_ms == 0)
+        return 0;
+    for (;;) {
+        const redisReply *reply = PAWLI_SEND(session, "HSCAN", marker, cursor, "MATCH", glob,
+                                             "COUNT", PAWLI_DECIMAL(PAGE_KEYS));
+        const redisReply *entries = pawli_reply_at(reply, 1);
+
+        if (session->error != 0 || entries->type != REDIS_REPLY_ARRAY)
+            return session->error;
+        for (size_t i = 0; rc == 0 && i < entries->elements; i += 2) {
+            const redisReply *field = entries->element[i];
+
+            if (field->len > name_at && !pawli_key_is_auxiliary(field->str))
+                rc = scan->add(scan, field->str + name_at, field->len - name_at);
+        }
+        (void)snprintf(cursor, sizeof cursor, "%s", pawli_reply_at(reply, 0)->str);
+        if (rc != 0 || strcmp(cursor, "0") == 0)
+            return rc;
+        *n_scanned += PAGE_KEYS;
+        if (*n_scanned >= scan->max_keys) {
+            scan->truncated = true;
+            return 0;
+        }
+    }
+}
+
 /* Scans the shards behind a proxy in two ways, because each can miss keys. A script scans every
  * shard that probing finds, but probing can miss a shard with very few slots. The proxy's own SCAN
  * may cover all shards or only one, and its replies do not show which. */
@@ -197,10 +241,15 @@ int pawli_redis_list(struct pawli_admin *admin, struct pawli_scan *scan)
     size_t n_scanned = 0;
     int rc = glob == NULL ? PAWL_ENOMEM : 0;
 
-    while (rc == 0 && pawli_session_next(&session))
+    while (rc == 0 && pawli_session_next(&session)) {
+        const char *key_glob = glob + strlen(PAWLI_LEDGER_PREFIX);
+
         rc = session.is_sharded
-                 ? scan_proxy(&session, scan, glob, strlen(prefix))
-                 : scan_server(&session, scan, NULL, glob, strlen(prefix), &n_scanned);
+                 ? scan_proxy(&session, scan, key_glob, strlen(prefix))
+                 : scan_server(&session, scan, NULL, key_glob, strlen(prefix), &n_scanned);
+        if (rc == 0 && !session.is_sharded && scan->add != NULL)
+            rc = scan_ledger(&session, scan, prefix, glob, &n_scanned);
+    }
     if (rc == SCAN_REFUSED)
         rc = session.error;
     pawli_session_close(&session);

@@ -88,7 +88,9 @@ static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int
     holder->hard_deadline_ms = lifetime_ms == 0 ? 0 : holder->since_ms + lifetime_ms;
     holder->revoked = (int)number_at(entry, REVOKED, 1);
     if (info->kind == PAWL_KIND_PAWL) {
-        holder->held_ms = MAX(now_ms - holder->since_ms, 0); /* the clock may have been set back */
+        /* The clock may have been set back, and the ledger may not know the time of the grant. */
+        if (holder->since_ms > 0 || !info->evicted)
+            holder->held_ms = MAX(now_ms - holder->since_ms, 0);
     } else if (!looks_like_an_owner(owner->str)) {
         info->kind = PAWL_KIND_AMBIGUOUS;
         /* The key may be application data and its value a secret, so do not show the real value. */
@@ -117,7 +119,8 @@ static bool fill_info(struct pawl_lock_info *info, const redisReply *reply)
     size_t n_holders = (size_t)number_at(reply, N_HOLDERS, INT_MAX);
     size_t n_waiters = (size_t)number_at(reply, N_WAITERS, INT_MAX);
 
-    if (strcmp(layout, "pawl") != 0) {
+    info->evicted = strcmp(layout, "evicted") == 0;
+    if (strcmp(layout, "pawl") != 0 && !info->evicted) {
         info->kind = strcmp(layout, "hash") == 0 ? PAWL_KIND_FOREIGN : PAWL_KIND_AMBIGUOUS;
         info->layout = info->kind == PAWL_KIND_FOREIGN ? "hash" : "string";
     }

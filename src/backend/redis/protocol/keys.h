@@ -20,6 +20,8 @@ extern const char pawli_slot_tags[PAWLI_SLOTS][5];
 #define PAWLI_QUEUE_STEM PAWLI_RESERVED "q:"
 #define PAWLI_CHANNEL_STEM PAWLI_RESERVED "i:"
 #define PAWLI_MARKER_STEM PAWLI_RESERVED "r:"
+/* How the ledger's field for a lock begins. Equals LEDGER_PREFIX in lua/lib/ledger.lua. */
+#define PAWLI_LEDGER_PREFIX "="
 
 /* Returns whether @key is one of pawl's helper keys, such as a wait queue or a token counter, and
  * not a lock. Works for any key prefix. */

@@ -16,16 +16,14 @@ local settings, proof_age_ms, latency_us = ARGV[1], ARGV[2] + 0, ARGV[3] + 0
 local n_claims = #ARGV - N_CALL_IN_SHARED_ARGS
 local marker = KEYS[n_claims + 1]
 
---@import server_time, check_recovery, from_marker, format_integer
+--@import server_time, check_recovery, from_marker, format_integer, ledger_start_us
 local now_us = server_time()
 local refusal, status = check_recovery(marker, settings, now_us, nil, CHECK_US)
 if not status then return refusal end
 
 -- A client with recovery_period restores its locks when it renews them, and claims them only for
 -- the ledger. For the others, noticed is the time of the last possible or proven data loss.
-local ledger_us = status.has_ledger and
-                  from_marker(status, redis.pcall('HGET', status.key, 'ledger'))
-local asked_us = math.max(tonumber(ledger_us) or 0, status.noticed or 0)
+local asked_us = math.max(ledger_start_us(status), status.noticed or 0)
 local age_ms = asked_us == 0 and -1 or math.max(math.floor((now_us - asked_us) / 1000), 0)
 if status.noticed and status.start_us then return {PAWL_OK, now_us, age_ms, CALL_IN_RECLAIM} end
 
@@ -40,12 +38,11 @@ end
 
 local outcome = CALL_IN_CLAIM
 for i = 1, n_claims do
-  --@import open_record, find_holder, has_hold, save_holder, find_eviction, mirror_lock
-  --@import list_evicted_hold
+  --@import open_record, find_holder, has_hold, save_holder, list_lock, list_claim
   local lock = KEYS[i]
   local owner, id, token, ttl_text = struct.unpack(CLAIM_FORMAT, ARGV[i + N_CALL_IN_SHARED_ARGS])
   local ttl_ms = ttl_text + 0
-  local record, err = open_record(lock, now_us)
+  local record, err = open_record(lock, now_us, status)
   if not record then return {PAWL_ESERVER, now_us, err} end
   local holder = find_holder(record, owner)
   local is_stored = holder and holder.token == token and has_hold(holder, id)
@@ -54,8 +51,7 @@ for i = 1, n_claims do
 
   -- A lock that the ledger lists as evicted stays busy, and is no evidence of a data loss.
   -- model: short_wait/claim
-  if status.short_wait == RECOVERY_MAYBE_LOST and
-     not (status.has_ledger and find_eviction(status, lock, now_us)) then
+  if status.short_wait == RECOVERY_MAYBE_LOST and not record.evicted then
     if not is_stored then
       err = status.start_period()
       return err and {PAWL_ESERVER, now_us, err} or {PAWL_OK, now_us, 0, CALL_IN_RECLAIM}
@@ -69,12 +65,10 @@ for i = 1, n_claims do
     end
   end
 
-  -- model: eviction/claim
-  if status.has_ledger and is_stored then
-    mirror_lock(status, lock, now_us)
-  elseif status.has_ledger and record.size == 0 then
-    list_evicted_hold(status, lock, PLAIN_PREFIX .. id, ttl_ms, now_us)
-  elseif not is_stored then
+  local has_no_key = record.size == 0 or record.evicted
+  if is_stored then
+    list_lock(status, lock, now_us)
+  elseif not (has_no_key and list_claim(status, lock, id, ttl_ms, now_us)) then
     outcome = CALL_IN_LOST
   end
 end

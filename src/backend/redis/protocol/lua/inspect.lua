@@ -3,15 +3,20 @@
 -- Replies: {PAWL_ENOTLOCKED | PAWL_EWRONGTYPE | PAWL_EVERSION, now_us}
 --          {PAWL_ESERVER, now_us, message}
 --          {PAWL_OK, now_us, layout, mode, limit, n_holders, holders, n_waiters, waiters}
--- layout:  'pawl', or the Redis type of another library's lock
+-- layout:  'pawl', 'evicted' if only the ledger has the lock, or the Redis type of another
+--          library's lock
 -- holder:  {owner, holder_info, count, ttl_ms, token, granted_ms, lease_ms, lifetime_ms, revoked}
---          For another library's lock, only the first four elements are present.
+--          For another library's lock, and an evicted one whose holders are unknown, only the first
+--          four elements are present.
 -- waiter:  {owner, holder_info, mode, requested_ms}
 --
 -- KEYS[1] is the lock. The other keys are the possible names of its wait queue, one for each key
 -- prefix that the waiters may use. Admission control, which polls this script while waiters are
 -- held back in a client, needs only the holders and passes no queue keys.
-local lock, holders_only = KEYS[1], #KEYS == 1
+-- If ARGV[1] has the settings of the recovery period, the last key is the recovery marker.
+local lock, settings = KEYS[1], ARGV[1] or ''
+local n_lock_keys = settings == '' and #KEYS or #KEYS - 1
+local holders_only = n_lock_keys == 1
 -- A reply lists at most this many holders, and this many waiters. Equals PAWL_INFO_LIST_MAX.
 local max_listed = 100
 -- A holder's owner and info are cut to max_text bytes, and the value of a SET NX lock to max_value.
@@ -23,11 +28,20 @@ local now_us = server_time()
 local record, err = read_record(lock, now_us)
 if not record then return {PAWL_ESERVER, now_us, err} end
 if record.error then return {record.error, now_us} end
+local layout = 'pawl'
+if record.size == 0 and settings ~= '' then
+  --@import find_ledger, find_eviction, parse_copy, read_evicted
+  local ttl_ms, content =
+    find_eviction(find_ledger(KEYS[#KEYS], settings), lock, settings ~= SETTINGS_NO_INFO, now_us)
+  if ttl_ms then
+    record, layout = read_evicted(lock, parse_copy(content), ttl_ms, now_us), 'evicted'
+  end
+end
 
 -- Waiting clients repeat the holders_only call often, and reading a large number of holders each
 -- time would block the server. Return their number and one placeholder instead.
 if holders_only and record.size > max_listed then
-  return {PAWL_OK, now_us, 'pawl', record.mode, record.limit, record.size, {{'', ''}}, 0, {}}
+  return {PAWL_OK, now_us, layout, record.mode, record.limit, record.size, {{'', ''}}, 0, {}}
 end
 
 local n_waiters, waiters = 0, {}
@@ -42,8 +56,9 @@ local function add_waiters(queue)
   end
 end
 
-if not holders_only and record.size > 0 and redis.call('EXISTS', unpack(KEYS, 2)) > 0 then
-  for i = 2, #KEYS do add_waiters(KEYS[i]) end
+if not holders_only and record.size > 0 and
+   redis.call('EXISTS', unpack(KEYS, 2, n_lock_keys)) > 0 then
+  for i = 2, n_lock_keys do add_waiters(KEYS[i]) end
 end
 
 local holders = {}
@@ -67,9 +82,13 @@ if not record.foreign then
                   holder.granted_ms, lease_ms, holder.max_lifetime_ms, holder.revoked and 1 or 0}
   end
   local limit = record.mode == EXCLUSIVE_MODE and 1 or record.limit
-  return {PAWL_OK, now_us, 'pawl', record.mode, limit, #live, holders, n_waiters, waiters}
+  return {PAWL_OK, now_us, layout, record.mode, limit, #live, holders, n_waiters, waiters}
 end
 
+if record.evicted then
+  holders[1] = {'', '', 1, record.ttl_ms}
+  return {PAWL_OK, now_us, layout, EXCLUSIVE_MODE, 1, 1, holders, n_waiters, waiters}
+end
 if redis.call('TYPE', lock).ok == 'string' then
   holders[1] = {redis.call('GETRANGE', lock, 0, max_value - 1), '', 1, record.ttl_ms}
   return {PAWL_OK, now_us, 'string', EXCLUSIVE_MODE, 1, 1, holders, n_waiters, waiters}

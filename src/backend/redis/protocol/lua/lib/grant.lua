@@ -178,8 +178,9 @@ end
 -- lock's record, and whether any command failed. results[i] is {code, n_holds, err} for entries[i],
 -- or nil if the bulk path (remove_from_group) has released that hold. The record is nil if it could
 -- not be read. min_hold_ms and token are for release_hold: a hold that needs them is sent alone.
-local function release_holds(lock, entries, min_hold_ms, token, now_us)
-  local record, err = open_record(lock, now_us)
+-- status is for open_record.
+local function release_holds(lock, entries, min_hold_ms, token, now_us, status)
+  local record, err = open_record(lock, now_us, status)
   -- Only a group has swept_ms.
   local is_group = record and record.swept_ms
   local removed = is_group and min_hold_ms == 0 and remove_from_group(record, entries)

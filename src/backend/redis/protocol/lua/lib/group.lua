@@ -68,11 +68,10 @@ local function format_header(record)
          ' ' .. format_integer(record.next_sweep_ms) .. ' ' .. FORMAT_VERSION
 end
 
--- Reads the header field of the lock's hash into record. Returns false if there is no valid header,
--- which means that the hash is not a group record.
-local function read_group(record, n_fields)
-  local mode, limit, swept_ms, next_sweep_ms =
-    string.match(redis.call('HGET', record.lock, FIELD_HEADER) or '', HEADER_PATTERN)
+-- Reads the value of the header field of a hash with n_fields into record. Returns false if there
+-- is no valid header, which means that the hash is not a group record.
+local function read_group(record, header, n_fields)
+  local mode, limit, swept_ms, next_sweep_ms = string.match(header or '', HEADER_PATTERN)
   if not mode then return false end
   -- The hash has the header, and two fields for each holder.
   record.mode, record.limit, record.size = mode, limit, math.ceil((n_fields - 1) / 2)

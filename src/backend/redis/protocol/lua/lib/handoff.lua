@@ -272,10 +272,14 @@ local function hand_off(context)
                                       granted_ttl_ms, context.now_text) then
     return NO_WAITER
   end
-  -- The last argument says whether the grant has the full lease, and needs no confirmation. A
-  -- short lease is granted in full anyway, but the ledger lists it only when the waiter confirms.
-  announce_grant(context, subscriber, hold_id, token,
-                 is_successor or granted_ttl_ms == ttl_ms and not context.has_ledger)
+  -- A grant with the full lease needs no confirmation. A short lease is granted in full anyway, but
+  -- the ledger lists it only when the waiter confirms.
+  local has_full_lease = is_successor
+  if not is_successor and granted_ttl_ms == ttl_ms then
+    --@import lists_all_locks
+    has_full_lease = not lists_all_locks(context.status)
+  end
+  announce_grant(context, subscriber, hold_id, token, has_full_lease)
   invite_successor(context, subscriber)
   return MUST_WAIT
 end

@@ -13,7 +13,8 @@
 --   foreign   true if the key is not a pawl lock of this format version, and must not be changed
 --   error     PAWL_EWRONGTYPE or PAWL_EVERSION, if a foreign key is not another library's lock
 --   ttl_ms    the key's PTTL, for a plain record or a foreign key
---   was_swept true if open_record has swept a group, which may have shortened or deleted the key
+--   evicted   true if the key was evicted and cannot be restored. It then counts as a foreign key.
+--   fields    the fields and values of a record that was read from its copy in the ledger
 --   swept_ms, next_sweep_ms   only for a group: the last and the next check for expired holders
 -- The table has no field for the form. Instead, plain is set only for a plain record, and swept_ms
 -- only for a group, so "if record.swept_ms" means "if this is a group". A free lock and a foreign
@@ -59,7 +60,8 @@ end
 -- Reads a lock whose hash has two fields into record.plain. Returns false if the fields are not
 -- those of pawl's plain record (one exclusive hold).
 local function read_plain(record)
-  local grant_field, grant, count_field, handles = unpack(redis.call('HGETALL', record.lock))
+  local grant_field, grant, count_field, handles =
+    unpack(record.fields or redis.call('HGETALL', record.lock))
   -- HGETALL can return the two fields in either order.
   if string.sub(grant_field, 1, 1) ~= PLAIN_PREFIX then
     grant_field, grant, count_field, handles = count_field, handles, grant_field, grant
@@ -69,7 +71,7 @@ local function read_plain(record)
   -- A group's header also starts with "@". Never take it for a hold, whatever its value.
   if not token or grant_field == FIELD_HEADER then return false end
   local owner, id = split_fields(count_field, grant_field)
-  local lease_ms, ttl_ms = lease_text + 0, redis.call('PTTL', record.lock)
+  local lease_ms, ttl_ms = lease_text + 0, record.ttl_ms or redis.call('PTTL', record.lock)
   record.ttl_ms = ttl_ms
   record.plain = {
     owner = owner, token = token, granted_ms = granted_ms,
@@ -112,7 +114,7 @@ local function read_record(lock, now_us)
   if n_fields == N_PLAIN_FIELDS and read_plain(record) then return record end
   if type(n_fields) == 'number' then
     --@import read_group
-    if read_group(record, n_fields) then return record end
+    if read_group(record, redis.call('HGET', lock, FIELD_HEADER), n_fields) then return record end
     --@import check_foreign_hash
     record.error = check_foreign_hash(lock, n_fields)
   elseif not string.find(n_fields.err, 'WRONGTYPE', 1, true) then
@@ -121,6 +123,19 @@ local function read_record(lock, now_us)
     record.error = PAWL_EWRONGTYPE
   end
   record.foreign, record.ttl_ms = true, redis.call('PTTL', lock)
+  return record
+end
+
+-- Returns the record of an evicted lock that is listed for ttl_ms. fields is its copy, or nil.
+local function read_evicted(lock, fields, ttl_ms, now_us)
+  local record, header = new_record(lock, now_us), nil
+  record.size, record.ttl_ms, record.fields = 1, ttl_ms, fields
+  for i = 1, fields and #fields or 0, 2 do
+    if fields[i] == FIELD_HEADER then header = fields[i + 1] end
+  end
+  if not (fields and (read_group(record, header, #fields / 2) or read_plain(record))) then
+    record.foreign, record.evicted = true, true
+  end
   return record
 end
 
@@ -134,8 +149,17 @@ end
 
 -- Reads a lock for a script that may change it. Unlike read_record, it removes expired holders, and
 -- repairs a TTL that is missing (after PERSIST) or longer than the lease (after a backward clock
--- step). Returns the record, or nil and the server's error.
-local function open_record(lock, now_us)
+-- step). With the status of check_recovery, it also restores an evicted lock. Returns the record,
+-- or nil and the server's error.
+local function open_record(lock, now_us, status)
+  if status then
+    --@import restore_lock
+    local evicted_ms = restore_lock(status, lock, now_us)
+    if evicted_ms then
+      --@import read_evicted
+      return read_evicted(lock, nil, evicted_ms, now_us)
+    end
+  end
   local record, err = read_record(lock, now_us)
   if not record then return nil, err end
   local holder, now_ms = record.plain, record.now_ms
@@ -147,8 +171,13 @@ local function open_record(lock, now_us)
     if reply ~= 1 then return nil, reply.err end
   elseif is_sweep_due(record) then
     --@import sweep_group
-    record.was_swept, err = true, sweep_group(record)
+    err = sweep_group(record)
     if err then return nil, err end
+    if status then
+      -- The sweep may have shortened or deleted the key.
+      --@import list_lock
+      list_lock(status, lock, now_us)
+    end
   end
   return record
 end
@@ -188,7 +217,7 @@ end
 local function list_holders(record)
   -- A record without swept_ms is not a group. It has one plain holder, or none if plain is nil.
   if not record.swept_ms then return {record.plain}, {} end
-  local fields, live, expired = redis.call('HGETALL', record.lock), {}, {}
+  local fields, live, expired = record.fields or redis.call('HGETALL', record.lock), {}, {}
   for i = 1, #fields, 2 do
     local holder = parse_holder(fields[i], fields[i + 1])
     if holder then

@@ -56,7 +56,7 @@ end
 -- client's own waiters are collected in context.notifications, and returned in the script's replies
 -- instead of being published.
 --
--- Scripts add has_ledger, from the status of check_recovery. release.lua sets successor_ids, the
+-- Scripts add status, the result of check_recovery. release.lua sets successor_ids, the
 -- hold ids that may get the full lease. heartbeat.lua sets n_heartbeat_entries, the number of
 -- waiters that the client asks about.
 local function new_context(keys, subscriber, max_notifications, min_token, now_us, now_text)
