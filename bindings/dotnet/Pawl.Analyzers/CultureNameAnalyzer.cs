@@ -28,6 +28,13 @@ internal sealed class CultureNameAnalyzer : DiagnosticAnalyzer
         context.EnableConcurrentExecution();
         context.RegisterCompilationStartAction(start =>
         {
+            // With this property, every culture formats as the invariant one does.
+            if (start.Options.AnalyzerConfigOptionsProvider.GlobalOptions
+                    .TryGetValue("build_property.InvariantGlobalization", out var setting)
+                && bool.TryParse(setting, out var isInvariant) && isInvariant)
+            {
+                return;
+            }
             var sources = new ValueSources(start, NameSearch.CanCarryText);
             var names = new ConcurrentBag<IOperation>();
             start.RegisterOperationAction(step =>
