@@ -3,6 +3,7 @@ using System.Text.RegularExpressions;
 using Microsoft.CodeAnalysis;
 using Microsoft.CodeAnalysis.Diagnostics;
 using Microsoft.CodeAnalysis.Operations;
+using static Pawl.Analyzers.LockedMethods;
 
 namespace Pawl.Analyzers;
 
@@ -52,7 +53,7 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
         var caller = context.ContainingSymbol as IMethodSymbol;
         if (caller.SelfAndOverridden().Skip(1).Any(target.Is)
             || locked.LocksOf(action).All(needed => IsAcquiredBefore(needed, call)
-                || (locked.LocksOf(caller).Any(held => IsSameLock(held, needed)) && PassesOnArguments(call, action, needed))))
+                || locked.LocksOf(caller).Any(held => Covers(held, needed, call, caller!, action))))
         {
             return;
         }
@@ -64,29 +65,48 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
     private static bool IsOnlyNamed(IOperation call) => call.Ancestors().Any(step => step.Type.IsIn("System.Linq.Expressions")
         && !(step.Parent is IArgumentOperation { Parameter.ContainingType: var receiver } && receiver.IsIn("Hangfire")));
 
-    private static IEnumerable<string> TemplatesOf(AttributeData attribute) => attribute.ConstructorArguments
-        .SelectMany(argument =>
-            argument is { Kind: TypedConstantKind.Array, IsNull: false } ? argument.Values : ImmutableArray.Create(argument))
-        .Select(argument => argument.IsNull ? "" : $"{argument.Value}");
-
-    private static bool IsSameLock(AttributeData held, AttributeData needed)
+    /// <summary>Returns whether the caller's [Lock] has each name that the action's [Lock] would have.</summary>
+    private static bool Covers(
+        AttributeData held, AttributeData needed, IOperation call, IMethodSymbol caller, IMethodSymbol action)
     {
-        return held.AttributeClass.Is(needed.AttributeClass) && !TemplatesOf(needed).Except(TemplatesOf(held)).Any()
-            && Kind(held).SetEquals(Kind(needed));
+        if (!held.AttributeClass.Is(needed.AttributeClass) || !Kind(held).SetEquals(Kind(needed))
+            || call is not IInvocationOperation { Arguments: var arguments })
+        {
+            return false;
+        }
+        // A derived attribute can make its names from any parameter.
+        if (needed.AttributeClass!.Name != "LockAttribute")
+        {
+            return !TemplatesOf(needed).Except(TemplatesOf(held)).Any()
+                && action.Parameters.All(parameter => PathPassedTo(parameter) == parameter.Name);
+        }
+        return !NamesOf(needed, action, PathPassedTo).Except(NamesOf(held, caller, parameter => parameter.Name)).Any();
+
+        string? PathPassedTo(IParameterSymbol parameter) =>
+            PathOf(arguments.FirstOrDefault(each => each.Parameter?.Ordinal == parameter.Ordinal)?.Value, caller);
 
         static HashSet<(string, object?)> Kind(AttributeData attribute) => new(attribute.NamedArguments
             .Where(option => option.Key is "Shared" or "Limit" or "Provider").Select(option => (option.Key, option.Value.Value)));
     }
 
-    /// <summary>Returns whether each parameter in the lock's name gets the caller's parameter of the same name.</summary>
-    private static bool PassesOnArguments(IOperation call, IMethodSymbol action, AttributeData attribute) =>
-        call is IInvocationOperation invocation && invocation.Arguments.All(argument =>
-        {
-            var name = action.Parameters[argument.Parameter!.Ordinal].Name;
-            return (argument.Value is IParameterReferenceOperation own && own.Parameter.Name == name)
-                || (attribute.AttributeClass!.Name == "LockAttribute"
-                    && !TemplatesOf(attribute).Any(template => Regex.IsMatch(template, $@"\{{{name}\b", RegexOptions.IgnoreCase)));
-        });
+    /// <summary>Returns the attribute's templates, with each parameter of the method replaced by a path.</summary>
+    private static IEnumerable<string> NamesOf(
+        AttributeData attribute, IMethodSymbol method, Func<IParameterSymbol, string?> pathOf) =>
+        TemplatesOf(attribute).Select(template => LockNames.Placeholder.Replace(template, match =>
+            method.ParameterNamed(match.Groups["root"].Value) is { } parameter
+                ? $"{{{pathOf(parameter)}{match.Groups["members"]}".ToUpperInvariant() + $"{match.Groups["format"]}}}"
+                : match.Value));
+
+    /// <summary>Returns a value as the caller's template would write it, such as <c>order.Id</c>, or null.</summary>
+    private static string? PathOf(IOperation? value, IMethodSymbol caller) => value switch
+    {
+        IConversionOperation { IsImplicit: true, OperatorMethod: null } conversion =>
+            PathOf(conversion.Operand, caller),
+        IParameterReferenceOperation { Parameter: var own } when own.ContainingSymbol.Is(caller) => own.Name,
+        IPropertyReferenceOperation member when PathOf(member.Instance, caller) is { } path =>
+            $"{path}.{member.Property.Name}",
+        _ => null,
+    };
 
     /// <summary>Returns whether the call is inside an acquire or its <c>using</c>, with names that begin as the templates do.</summary>
     private static bool IsAcquiredBefore(AttributeData attribute, IOperation call)

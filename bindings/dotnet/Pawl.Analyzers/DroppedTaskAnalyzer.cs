@@ -57,26 +57,36 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
         });
     }
 
-    private static bool IsAwaitable(ITypeSymbol? type) => type is not null
-        && (type.WithoutNullable() as INamedTypeSymbol).SelfAndBaseTypes().Any(each => !each.GetMembers("GetAwaiter").IsEmpty);
-
     /// <summary>Returns whether the expression starts tasks that are lost unless its value is used.</summary>
     private static bool StartsTask(IOperation? value) => value switch
     {
         IConversionOperation conversion => StartsTask(conversion.Operand),
         IConditionalAccessOperation access => StartsTask(access.WhenNotNull),
         // StartNew with an async lambda gives a task of a task. The result of WhenAny is a task that has ended.
-        IAwaitOperation wait => IsAwaitable(wait.Type) && wait.Descendants().OfType<IInvocationOperation>()
+        IAwaitOperation wait => wait.Type.IsAwaitable() && wait.Descendants().OfType<IInvocationOperation>()
             .Any(call => call.TargetMethod.Name is "StartNew" or "ContinueWith" && call.Outermost() == wait.Outermost()),
         IInvocationOperation { TargetMethod.Name: "ConfigureAwait" or "AsTask" or "GetAwaiter", Instance: { } task } => StartsTask(task),
         IInvocationOperation { TargetMethod: { ContainingType.Name: "Enumerable", Name: "Select" or "ToList" or "ToArray" } } query =>
-            IsAwaitable(query.Type.ElementType()) && (query.TargetMethod.Name == "Select" || StartsTask(query.Arguments[0].Value)),
+            query.Type.ElementType().IsAwaitable()
+            && (query.TargetMethod.Name == "Select" || StartsTask(query.Arguments[0].Value)),
         // A generic method such as Dequeue or Exchange only returns a task that already exists, unless it runs a delegate.
-        IInvocationOperation call => IsAwaitable(call.Type) && (call.TargetMethod.OriginalDefinition.ReturnType is not ITypeParameterSymbol
-            || call.TargetMethod.MethodKind == MethodKind.DelegateInvoke
-            || (call.TargetMethod.IsGenericMethod && call.Arguments.Any(argument => IsDelegate(argument.Value)))),
+        IInvocationOperation call => call.Type.IsAwaitable()
+            && (call.TargetMethod.OriginalDefinition.ReturnType is not ITypeParameterSymbol
+                || call.TargetMethod.MethodKind == MethodKind.DelegateInvoke
+                || (call.TargetMethod.IsGenericMethod && call.Arguments.Any(argument => IsDelegate(argument.Value)))),
         _ => false,
     };
+
+    /// <summary>
+    /// Returns whether the call is <c>task.ContinueWith(log, OnlyOnFaulted)</c> on a task that the code uses elsewhere.
+    /// Such a continuation is no part of successful work, and awaiting it would throw whenever the task succeeds.
+    /// </summary>
+    private static bool OnlyObservesFailure(IOperation value) =>
+        value is IInvocationOperation { TargetMethod.Name: "ContinueWith", Instance: { } task } call
+        && task.Variable() is { } variable
+        && (variable is not ILocalSymbol local || task.UsesOf(local).Any(use => use != task))
+        && call.Arguments.Any(argument => argument.Value.ConstantValue.Value is int options
+            && ((TaskContinuationOptions)options).HasFlag(TaskContinuationOptions.NotOnRanToCompletion));
 
     private static bool IsDelegate(IOperation value) => (value.Type.ElementType() ?? value.Type)?.TypeKind == TypeKind.Delegate;
 
@@ -150,9 +160,10 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
                 // A nested function counts where it is called or passed on.
                 case IAnonymousFunctionOperation or ILocalFunctionOperation:
                 case ISimpleAssignmentOperation { Target: IDiscardOperation } discard
-                    when IsAwaitable(discard.Type) || StartsTask(discard.Value):
+                    when discard.Type.IsAwaitable() || StartsTask(discard.Value):
                     return;
-                case IExpressionStatementOperation statement when StartsTask(statement.Operation):
+                case IExpressionStatementOperation statement when StartsTask(statement.Operation)
+                    && !OnlyObservesFailure(statement.Operation):
                     Found[statement.Operation.Syntax] = Rule;
                     return;
                 case IVariableDeclaratorOperation { Initializer.Value: var value, Symbol: var local }

@@ -199,9 +199,10 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
     /// Returns whether the acquire has a timeout of zero. Such an acquire never re-enters, so it is safe to pass its
     /// handle to a task, as in "start the job unless it is running".
     /// </summary>
-    private static bool TriesOnce(IInvocationOperation call)
+    internal static bool TriesOnce(IInvocationOperation call)
     {
-        var timeout = ArgumentAt(call, 1);
+        var timeout = call.Arguments
+            .FirstOrDefault(each => each.Parameter?.Type.WithoutNullable().Name == "TimeSpan")?.Value;
         while (timeout is IConversionOperation conversion)
             timeout = conversion.Operand;
         return timeout is IFieldReferenceOperation { Field: { Name: "Zero", ContainingType.Name: "TimeSpan" } }
@@ -211,32 +212,33 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
     /// <summary>
     /// Returns whether the source code shows that the lock request is reentrant. If the request is built elsewhere,
     /// such as a <c>LockRequest</c> parameter, returns false, because the author of this call could not fix the
-    /// warning.
+    /// warning. It also returns false for a request that sets one of the <paramref name="exempting"/> options.
     /// </summary>
-    internal static bool IsReentrant(IOperation request) => request switch
+    internal static bool IsReentrant(IOperation request, params string[] exempting) => request switch
     {
         { Type.SpecialType: SpecialType.System_String } => true,
-        IConversionOperation conversion => IsReentrant(conversion.Operand),
-        ILocalReferenceOperation local => IsInitializedReentrant(local.Local),
-        IMemberReferenceOperation member => IsInitializedReentrant(member.Member),
-        _ => DescribesReentrant(request.Syntax),
+        IConversionOperation conversion => IsReentrant(conversion.Operand, exempting),
+        ILocalReferenceOperation local => IsInitializedReentrant(local.Local, exempting),
+        IMemberReferenceOperation member => IsInitializedReentrant(member.Member, exempting),
+        _ => DescribesReentrant(request.Syntax, exempting),
     };
 
-    private static bool IsInitializedReentrant(ISymbol variable) =>
+    private static bool IsInitializedReentrant(ISymbol variable, string[] exempting) =>
         variable.DeclaringSyntaxReferences.Any(reference => DescribesReentrant(reference.GetSyntax() switch
         {
             VariableDeclaratorSyntax declarator => declarator.Initializer?.Value,
             PropertyDeclarationSyntax property => property.Initializer?.Value ?? property.ExpressionBody?.Expression,
             _ => null,
-        }));
+        }, exempting));
 
     // Returns whether the expression creates a reentrant lock request. It looks only at syntax, because a field's
     // initializer can be in another file, and an analyzer must not request the semantic model of another file.
-    private static bool DescribesReentrant(SyntaxNode? expression) => expression switch
+    private static bool DescribesReentrant(SyntaxNode? expression, string[] exempting) => expression switch
     {
         InterpolatedStringExpressionSyntax => true,
         BaseObjectCreationExpressionSyntax creation =>
-            creation.Initializer?.Expressions.OfType<AssignmentExpressionSyntax>().Any(DisablesReentry) != true,
+            creation.Initializer?.Expressions.OfType<AssignmentExpressionSyntax>()
+                .Any(option => DisablesReentry(option) || exempting.Contains($"{option.Left}")) != true,
         _ => expression.IsKind(SyntaxKind.StringLiteralExpression),
     };
 

@@ -1,3 +1,4 @@
+using System.Collections.Immutable;
 using Microsoft.CodeAnalysis;
 
 namespace Pawl.Analyzers;
@@ -26,6 +27,12 @@ internal sealed class LockedMethods
     /// <summary>Returns the [Lock] attributes that a method has or inherits.</summary>
     public IEnumerable<AttributeData> LocksOf(IMethodSymbol? method) => method.SelfAndOverridden()
         .SelectMany(each => each.GetAttributes()).Where(attribute => attribute.AttributeClass.IsOrInherits(lockAttribute));
+
+    public static IEnumerable<string> TemplatesOf(AttributeData attribute) => attribute.ConstructorArguments
+        .SelectMany(argument =>
+            argument is { Kind: TypedConstantKind.Array, IsNull: false }
+                ? argument.Values : ImmutableArray.Create(argument))
+        .Select(argument => argument.IsNull ? "" : $"{argument.Value}");
 
     /// <summary>Returns whether a call through an interface may reach a class without [Lock], such as an HTTP client.</summary>
     /// <remarks>A controller that gets its own interface from dependency injection shows that there is such a class.</remarks>

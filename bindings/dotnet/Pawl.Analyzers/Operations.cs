@@ -40,6 +40,53 @@ internal static class Operations
     public static IEnumerable<IOperation> UsesOf(this IOperation origin, ILocalSymbol local) =>
         origin.WholeMember().OfType<ILocalReferenceOperation>().Where(use => use.Local.Is(local));
 
+    /// <summary>Returns whether the operation ends before another one of the same member begins.</summary>
+    public static bool IsBefore(this IOperation first, IOperation second) =>
+        first.Syntax.Span.End <= second.Syntax.SpanStart;
+
+    public static bool Encloses(this IOperation outer, IOperation inner) => outer.Syntax.Contains(inner.Syntax);
+
+    /// <summary>Returns the variable, parameter or member that the operation refers to.</summary>
+    public static ISymbol? Variable(this IOperation value) => value switch
+    {
+        ILocalReferenceOperation reference => reference.Local,
+        IParameterReferenceOperation reference => reference.Parameter,
+        IMemberReferenceOperation reference => reference.Member,
+        _ => null,
+    };
+
+    /// <summary>Returns whether the member around a reference to a variable also changes that variable.</summary>
+    public static bool IsReassigned(this IOperation value) => value.Variable() is { } variable
+        && value.WholeMember().Any(use => variable.Is(use.Variable()) && IsWritten(use));
+
+    private static bool IsWritten(IOperation use) => use.Parent switch
+    {
+        IAssignmentOperation { Parent: not IObjectOrCollectionInitializerOperation } write => write.Target == use,
+        ITupleOperation tuple => IsWritten(tuple),
+        IArgumentOperation { Parameter.RefKind: RefKind.Ref or RefKind.Out } or IIncrementOrDecrementOperation => true,
+        _ => false,
+    };
+
+    /// <summary>Returns the elements of a collection that is written out, and any other value as it is.</summary>
+    public static IEnumerable<IOperation> Elements(this IOperation value) => value.WithoutConversions() switch
+    {
+        IArrayCreationOperation { Initializer: { } array } => array.ElementValues,
+        ICollectionExpressionOperation collection => collection.Elements,
+        _ => [value],
+    };
+
+    /// <summary>Returns the request of an acquire, RunAsync or TryRunAsync, and null for any other call.</summary>
+    public static IOperation? LockRequest(this IInvocationOperation call) =>
+        call.TargetMethod.Name is "Acquire" or "AcquireAsync" or "TryAcquire" or "TryAcquireAsync"
+            or "RunAsync" or "TryRunAsync"
+        && call.TargetMethod.ContainingType.AllInterfaces.Prepend(call.TargetMethod.ContainingType)
+            .Any(each => each.Name is "ILockProvider" or "LockProviderExtensions" && each.IsIn("Pawl"))
+            ? call.Arguments.FirstOrDefault(argument => argument.Parameter?.Type.Name == "LockRequest")?.Value
+            : null;
+
+    /// <summary>Returns the provider of a call that has a <see cref="LockRequest"/>.</summary>
+    public static IOperation LockProvider(this IInvocationOperation call) => call.Instance ?? call.Arguments[0].Value;
+
     public static bool IsInUsing(this IVariableDeclaratorOperation declarator) =>
         declarator.Parent?.Parent?.Parent is IUsingOperation or IUsingDeclarationOperation;
 

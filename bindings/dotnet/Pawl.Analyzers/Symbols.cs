@@ -35,6 +35,15 @@ internal static class Symbols
 
     public static bool IsTask(this ITypeSymbol type) => type.Name is "Task" or "ValueTask";
 
+    public static bool IsAwaitable(this ITypeSymbol? type) => type is not null
+        && (type.WithoutNullable() as INamedTypeSymbol).SelfAndBaseTypes()
+            .Any(each => !each.GetMembers("GetAwaiter").IsEmpty);
+
+    /// <summary>Returns the parameter that a placeholder of [Lock] refers to.</summary>
+    public static IParameterSymbol? ParameterNamed(this IMethodSymbol method, string name) =>
+        method.Parameters.FirstOrDefault(each => each.Name == name)
+        ?? method.Parameters.FirstOrDefault(each => each.Name.Equals(name, StringComparison.OrdinalIgnoreCase));
+
     /// <summary>Returns the result type of a task or a <c>PendingLock</c>, and any other type as it is.</summary>
     public static ITypeSymbol AwaitedType(this ITypeSymbol type) =>
         type is INamedTypeSymbol { Arity: 1 } awaitable && (type.IsTask() || type.IsPendingLock()) ? awaitable.TypeArguments[0] : type;

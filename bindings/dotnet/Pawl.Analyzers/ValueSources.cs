@@ -72,13 +72,12 @@ internal sealed class ValueSources
     {
         var values = WritesIn(use.WholeMember(), use.Local).ToList();
         var around = use.Ancestors().ToList();
-        var last = values.LastOrDefault(value => IsBefore(value)
+        var last = values.LastOrDefault(value => value.IsBefore(use)
             && value.Parent is ISimpleAssignmentOperation { Target: ILocalReferenceOperation, Parent.Parent: IBlockOperation block }
             && around.Contains(block));
         var canRunLater = around.Any(step => step is ILoopOperation or IAnonymousFunctionOperation or ILocalFunctionOperation);
-        return values.SkipWhile(value => last is not null && value != last).Where(value => canRunLater || IsBefore(value));
-
-        bool IsBefore(IOperation value) => value.Syntax.Span.End <= use.Syntax.SpanStart;
+        return values.SkipWhile(value => last is not null && value != last)
+            .Where(value => canRunLater || value.IsBefore(use));
     }
 
     private IEnumerable<IOperation> WritesTo(ISymbol target, IOperation reference) => WritesIn(

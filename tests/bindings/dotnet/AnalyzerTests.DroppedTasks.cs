@@ -48,6 +48,11 @@ public sealed partial class AnalyzerTests
     [InlineData("Action save = async () => await store.SaveAsync(); save();", true)]
     [InlineData("void Save() { store.SaveAsync(); } items.Clear(); Save();", true)]
     [InlineData("await store.SaveAsync().ConfigureAwait(false);", false)]
+    [InlineData("var task = store.SaveAsync(); task.ContinueWith(_ => items.Clear()); await task;", true)]
+    [InlineData("var t = store.SaveAsync(); t.ContinueWith(_ => { }, TaskContinuationOptions.OnlyOnFaulted);", true)]
+    [InlineData("store.SaveAsync().ContinueWith(_ => { }, TaskContinuationOptions.OnlyOnFaulted);", true)]
+    [InlineData("var t = store.SaveAsync(); t.ContinueWith(_ => { }, TaskContinuationOptions.OnlyOnFaulted); await t;",
+        false)]
     [InlineData("_ = store.SaveAsync();", false)]
     [InlineData("var __ = store.SaveAsync();", false)]
     [InlineData("_ = Task.Run(() => { store.SaveAsync(); Detached(ct); });", false)]

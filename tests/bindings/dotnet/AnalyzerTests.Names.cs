@@ -1,5 +1,6 @@
 using System.Text.RegularExpressions;
 using Microsoft.CodeAnalysis;
+using Microsoft.CodeAnalysis.Diagnostics;
 
 // Lock names that depend on the current culture.
 public sealed partial class AnalyzerTests
@@ -116,6 +117,31 @@ public sealed partial class AnalyzerTests
     [InlineData("""string Name() => $"k:{day}"; locks.Acquire(Name());""")]
     [InlineData("""Func<string> name = () => $"k:{day}"; locks.Acquire(name());""")]
     public Task EveryWayToALockNameIsChecked(string statements) => AssertRefusedWithAFixAsync(statements);
+
+    [Theory, InlineData("true", 0), InlineData("True", 0), InlineData("false", 1), InlineData("", 1)]
+    public async Task InvariantGlobalizationFixesTheCulture(string setting, int errors)
+    {
+        var options = new AnalyzerOptions([], new Project(new("build_property.InvariantGlobalization", setting)));
+        Assert.Equal(errors, (await AnalyzeAsync(NameSample("""locks.Acquire($"k:{day}");"""), options)).Count);
+    }
+
+    private sealed class Project(Property property) : AnalyzerConfigOptionsProvider
+    {
+        public override AnalyzerConfigOptions GlobalOptions => property;
+
+        public override AnalyzerConfigOptions GetOptions(SyntaxTree tree) => property;
+
+        public override AnalyzerConfigOptions GetOptions(AdditionalText textFile) => property;
+    }
+
+    private sealed class Property(string name, string setting) : AnalyzerConfigOptions
+    {
+        public override bool TryGetValue(string key, out string value)
+        {
+            value = setting;
+            return key == name;
+        }
+    }
 
     [Theory]
     [InlineData("""$"k:{(id, day)}" """)]

@@ -26,12 +26,12 @@ public sealed partial class AnalyzerTests
             .Select(type => (DiagnosticAnalyzer)Activator.CreateInstance(type)!),
     ];
 
-    private static async Task<IReadOnlyList<Diagnostic>> AnalyzeAsync(string code)
+    private static async Task<IReadOnlyList<Diagnostic>> AnalyzeAsync(string code, AnalyzerOptions? options = null)
     {
         var compilation = CSharpCompilation.Create("Sample", [CSharpSyntaxTree.ParseText(Usings + code)], References,
             new(OutputKind.DynamicallyLinkedLibrary));
         Assert.DoesNotContain(compilation.GetDiagnostics(), problem => problem.Severity == DiagnosticSeverity.Error);
-        return await compilation.WithAnalyzers([.. Analyzers]).GetAnalyzerDiagnosticsAsync();
+        return await compilation.WithAnalyzers([.. Analyzers], options).GetAnalyzerDiagnosticsAsync();
     }
 
     private static Task<IReadOnlyList<Diagnostic>> AnalyzeLoopAsync(string body) => AnalyzeAsync($$"""
@@ -266,6 +266,36 @@ public sealed partial class AnalyzerTests
         { Form.BlocksAndAwaits, "var h = locks.Acquire(name); using (h) await Work();" },
         { Form.BlocksAndAwaits, "ILockHandle h = null; try { h = locks.Acquire(name); await Work(); } finally { h?.Dispose(); }" },
         { Form.BlocksAndAwaits, "_ = Task.Run(async () => { using var h = locks.Acquire(name); await Work(); });" },
+        { Form.BlocksAndAwaits, "using var h = locks.TryAcquire(name); if (h is null) continue; await Work();" },
+        { Form.BlocksAndAwaits, "using var h = locks.TryAcquire(name) ?? throw new TimeoutException(); await Work();" },
+        { Form.BlocksAndAwaits, "using var h = name is null ? null : locks.Acquire(name); await Work();" },
+        { Form.BlocksAndAwaits, "using var h = locks.Acquire(name); using (h.Lend()) Step(); await Work();" },
+        { Form.BlocksAndAwaits, "using var h = locks.Acquire(name);"
+            + " await foreach (var each in channel.Reader.ReadAllAsync()) Step();" },
+        { Form.BlocksAndAwaits, "var h = locks.Acquire(name);"
+            + " if (counter > 0) { h.Dispose(); continue; } await Work(); h.Dispose();" },
+        { Form.Right, "using var h = locks.Acquire(await Task.FromResult(name)); Step();" },
+        { Form.Right, "await using var h = locks.Acquire(name); Step();" },
+        { Form.Right, "using var h = locks.Acquire(name); await Task.CompletedTask; await Task.FromResult(1);" },
+        { Form.Right, "using var h = locks.Acquire(name); Step(); h.Dispose(); await Work();" },
+        { Form.Right, "using var h = locks.Acquire(name); await h.DisposeAsync().ConfigureAwait(false);" },
+        { Form.Right, "var h = locks.Acquire(name);"
+            + " if (counter > 0) { h.Dispose(); await Work(); continue; } h.Dispose();" },
+        { Form.Right, "using var h = locks.TryAcquire(name); if (h is null) { await Work(); continue; } Step();" },
+        { Form.Right, "using var h = locks.TryAcquire(name); if (h != null) { Step(); break; } await Work();" },
+        { Form.Right, "using var h = locks.TryAcquire(name);"
+            + " var got = h != null; if (got) Step(); else await Work();" },
+        { Form.Right, "ILockHandle h; if (counter > 0) h = locks.Acquire(name);"
+            + " else h = await locks.AcquireAsync(name); h.Dispose();" },
+        { Form.Right, "using var h = counter > 0 ? locks.Acquire(name) : await locks.AcquireAsync(name);"
+            + " if (counter > 0) Step(); else await Work();" },
+        { Form.Right, "using var h = locks.Acquire(name); using (h.Lend()) await Work();" },
+        { Form.Right, "using var h = locks.Acquire(name); async Task Later() => await Work();" },
+        { Form.Right, "using var h = locks.Acquire(new(name) { Limit = 3 }); await Work();" },
+        { Form.Right, "using var h = locks.Acquire(new(name) { Shared = true }); await Work();" },
+        { Form.Right, "using var h = locks.Acquire(new(name) { Owner = field.Owner }); await Work();" },
+        { Form.Right, "var request = new LockRequest(name); request = request with { Reentrant = false };"
+            + " using var h = locks.Acquire(request); await Work();" },
         { Form.Right, "await Work(); using var h = locks.Acquire(name); Step();" },
         { Form.Right, "using (locks.Acquire(name)) Step(); await Work();" },
         { Form.Right, "var h = locks.Acquire(name); Step(); await h.DisposeAsync(); await Work();" },
@@ -507,11 +537,12 @@ public sealed partial class AnalyzerTests
         {
             Form.Escapes => ("PAWL003", "Reentrant = false"),
             Form.LosesReentry => ("PAWL003", "waits for its own lock.*return the PendingLock"),
-            Form.BlocksAndAwaits => ("PAWL007", "Await (Try)?AcquireAsync instead"),
+            Form.BlocksAndAwaits => ("PAWL007", "times out. Await (Try)?AcquireAsync instead"),
             _ => ("PAWL006", "Check the handle for null"),
         };
         var problem = Assert.Single(problems);
-        Assert.Equal((id, form == Form.Unchecked ? DiagnosticSeverity.Error : DiagnosticSeverity.Warning), (problem.Id, problem.Severity));
+        var severity = id == "PAWL003" ? DiagnosticSeverity.Warning : DiagnosticSeverity.Error;
+        Assert.Equal((id, severity), (problem.Id, problem.Severity));
         Assert.Matches(advice, problem.GetMessage());
     }
 }

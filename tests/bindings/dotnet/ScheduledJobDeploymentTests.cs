@@ -94,7 +94,7 @@ public sealed class ScheduledJobDeploymentTests : IAsyncDisposable
         AssertOutcome([], failures: 0, isTaken ? [] : ["JobMayHaveMissed"]);
     }
 
-    /// <summary>Lets a run fall due while a later hosted service is starting, and returns the unfinished start.</summary>
+    /// <summary>Lets a run fall due during a migration, and returns the unfinished start of the host.</summary>
     private async Task<Task> StartUntilDueAsync(Task migration)
     {
         var start = StartAsync(services => services.AddScheduledJob<Job>("k", Daily)

@@ -93,9 +93,9 @@ public sealed class WorkResultTests : IDisposable
     [Fact]
     public async Task AnEndlessSequenceIsRefusedAtItsBound()
     {
-        Assert.Equal(1_000_000, (await RunAsync("RunAsync", Enumerable.InfiniteSequence(0, 1).Take(1_000_000)))!.Count());
-        var error = await Assert.ThrowsAsync<LockUsageException>(
-            () => RunAsync("RunAsync", Enumerable.InfiniteSequence(0, 1)));
+        var endless = Enumerable.InfiniteSequence(0, 1);
+        Assert.Equal(1_000_000, (await RunAsync("RunAsync", endless.Take(1_000_000)))!.Count());
+        var error = await Assert.ThrowsAsync<LockUsageException>(() => RunAsync("RunAsync", endless));
         Assert.Contains("1,000,000", error.Message);
         Assert.Null(await Store.InspectAsync("k"));
     }
@@ -105,7 +105,8 @@ public sealed class WorkResultTests : IDisposable
     {
         var elements = 0;
         await Assert.ThrowsAsync<LockLostException>(() => Store.RunAsync(new("k") { MaxHold = Seconds(1) },
-            async (handle, _) => Enumerable.Range(0, 3).Select(_ => (elements++, handle.LostToken.WaitHandle.WaitOne()))));
+            async (handle, _) =>
+                Enumerable.Range(0, 3).Select(_ => (elements++, handle.LostToken.WaitHandle.WaitOne()))));
         Assert.InRange(elements, 0, 1);
     }
 

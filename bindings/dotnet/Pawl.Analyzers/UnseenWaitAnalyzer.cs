@@ -1,0 +1,126 @@
+using System.Collections.Concurrent;
+using System.Collections.Immutable;
+using Microsoft.CodeAnalysis;
+using Microsoft.CodeAnalysis.Diagnostics;
+using Microsoft.CodeAnalysis.Operations;
+
+namespace Pawl.Analyzers;
+
+/// <summary>
+/// Reports a wait that pawl cannot see at run time, if the waiting code holds a lock that the awaited code acquires
+/// again. That acquire cannot re-enter, and times out.
+/// </summary>
+[DiagnosticAnalyzer(LanguageNames.CSharp)]
+internal sealed class UnseenWaitAnalyzer : DiagnosticAnalyzer
+{
+    private const string Id = "PAWL010";
+
+    private static readonly DiagnosticDescriptor Rule = new(Id, "A nested acquire is behind an unseen wait",
+        "pawl cannot see that the holder of the lock waits in {0}, so the nested acquire at {1} can time out. "
+        + "Put this wait inside 'using ({2}.Lend())'.",
+        "Reliability", DiagnosticSeverity.Warning, isEnabledByDefault: true,
+        customTags: WellKnownDiagnosticTags.CompilationEnd);
+
+    private static readonly DiagnosticDescriptor OwnerRule = new(Id, Rule.Title,
+        "{0} runs its factory without the execution context of the lock's holder, so the nested acquire at {1} "
+        + "times out. Set 'Owner = {2}.Owner' in the LockRequest of that acquire.",
+        Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true,
+        customTags: WellKnownDiagnosticTags.CompilationEnd);
+
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule, OwnerRule];
+
+    public override void Initialize(AnalysisContext context)
+    {
+        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.None);
+        context.EnableConcurrentExecution();
+        context.RegisterCompilationStartAction(start =>
+        {
+            var sources = new ValueSources(start,
+                type => type?.Name is "String" or "LockRequest" or "ResiliencePipeline");
+            var checks = new ConcurrentBag<Func<IEnumerable<Diagnostic>>>();
+            start.RegisterOperationAction(step =>
+            {
+                if (step.Operation is IInvocationOperation acquire && acquire.LockRequest() is not null)
+                    checks.Add(() => CheckAcquire(acquire, sources));
+                else if (step.Operation is IInvocationOperation call && IsWithLock(call))
+                    checks.Add(() => CheckEndpoint(call, sources));
+                else if (step is { Operation: IMethodBodyOperation body, ContainingSymbol: IMethodSymbol action }
+                    && TemplatesOf(action).Any())
+                    checks.Add(() => CheckHandler(action, body, TemplatesOf(action), sources));
+            }, OperationKind.Invocation, OperationKind.MethodBody);
+            start.RegisterCompilationEndAction(end =>
+            {
+                // One wait can hide several acquires. Sort them, so that each build gives the same message.
+                foreach (var wait in checks.SelectMany(check => check()).GroupBy(problem => problem.Location))
+                    end.ReportDiagnostic(wait.OrderBy(problem => problem.GetMessage(), StringComparer.Ordinal).First());
+            });
+        });
+    }
+
+    private static bool IsWithLock(IInvocationOperation call) =>
+        call.TargetMethod is { Name: "WithLock", ContainingAssembly.Name: "Pawl.AspNetCore" };
+
+    private static IEnumerable<string> TemplatesOf(IMethodSymbol method) => method.SelfAndOverridden()
+        .SelectMany(each => each.GetAttributes())
+        .Where(each => each.AttributeClass is { Name: "LockAttribute" } type && type.IsIn("Pawl.AspNetCore")
+            && !each.NamedArguments.Any(option => option.Key is "Shared" or "Limit" or "Provider"))
+        .SelectMany(LockedMethods.TemplatesOf);
+
+    private static IEnumerable<Diagnostic> CheckAcquire(IInvocationOperation call, ValueSources sources)
+    {
+        var names = new LockNames(sources);
+        var held = names.OfRequest(call.LockRequest()!, null).ToList();
+        if (held.Count == 0)
+            return [];
+        var work = call.Arguments.FirstOrDefault(argument => argument.Parameter?.Name == "work")?.Value;
+        var search = new NestedAcquireSearch(sources, held, call);
+        if (work is null)
+        {
+            var code = new HeldCode(call);
+            search.VisitSteps(code.Steps);
+            return Describe(search, code.Handle?.Name);
+        }
+        search.VisitDelegate(work);
+        var lambda = (names.Resolve(work, null).Value as IAnonymousFunctionOperation)?.Symbol;
+        return Describe(search, lambda?.Parameters.Length == 2 ? lambda.Parameters[0].Name : null);
+    }
+
+    /// <summary>Checks the handler of a chain such as <c>app.MapPost(route, handler).WithLock(template)</c>.</summary>
+    private static IEnumerable<Diagnostic> CheckEndpoint(IInvocationOperation call, ValueSources sources)
+    {
+        var templates = call.Arguments.Skip(1).SelectMany(names => names.Value.Elements())
+            .Select(name => name.ConstantValue.Value).OfType<string>();
+        IOperation? handler = null;
+        for (var link = call; link is not null && handler is null;
+            link = link.Arguments.FirstOrDefault()?.Value.WithoutConversions() as IInvocationOperation)
+        {
+            handler = link.Arguments.FirstOrDefault(argument => argument.Parameter?.Name == "handler")?.Value;
+        }
+        return (handler is null ? null : new LockNames(sources).Resolve(handler, null).Value) switch
+        {
+            IAnonymousFunctionOperation lambda => CheckHandler(lambda.Symbol, lambda, templates, sources),
+            IMethodReferenceOperation group =>
+                CheckHandler(group.Method, sources.BodyOf(group.Method, group), templates, sources),
+            _ => [],
+        };
+    }
+
+    private static IEnumerable<Diagnostic> CheckHandler(
+        IMethodSymbol method, IOperation? body, IEnumerable<string> templates, ValueSources sources)
+    {
+        var held = templates.Select(template => LockNames.OfTemplate(template, method)).ToList();
+        var search = new NestedAcquireSearch(sources, held, acquire: null);
+        search.VisitFunction(body);
+        var http = method.Parameters.FirstOrDefault(each => each.Type.Name == "HttpContext")?.Name ?? "HttpContext";
+        return Describe(search, $"{http}.GetLock()");
+    }
+
+    private static IEnumerable<Diagnostic> Describe(NestedAcquireSearch search, string? handle) =>
+        from found in search.Found
+        let nested = found.Acquire.Syntax.GetLocation().GetLineSpan()
+        let rule = found.Kind == UnseenWait.ForDetachedDelegates ? OwnerRule : Rule
+        select Diagnostic.Create(rule, found.Wait.Syntax.GetLocation(),
+            $"{found.Wait.TargetMethod.ContainingType.Name}.{found.Wait.TargetMethod.Name}",
+            $"{Path.GetFileName(nested.Path)}({nested.StartLinePosition.Line + 1})",
+            handle is null or "_" ? "handle" : handle);
+}
