@@ -123,6 +123,8 @@ struct pawli_hold {
     /* The store should drop the lock this long after the grant; 0: never. Enforcing it is optional:
      * the engine releases the hold before that. */
     int64_t max_lifetime_ms;
+    /* Set before detach: when the lease ends at the latest, or 0 if the lock is lost. */
+    int64_t detached_until_ns;
     int64_t started_ns;
     /* When the wait timeout expires, or PAWLI_NEVER. With try_once it equals attempt_until_ns.
      * pawli_wait_deadline_ns() combines the two into the time by which to report the result. */

@@ -247,6 +247,8 @@ void pawli_part_release_hold(struct pawli_part *part, int lost)
         part->lease->min_hold_ms = MAX(part->lease->min_hold_ms, part->hold.min_hold_ms);
         part->hold.min_hold_ms = part->lease->min_hold_ms;
     }
+    if (part->detached && lost == 0)
+        part->hold.detached_until_ns = pawli_part_expiry_ns(part);
     if (part->detached) /* model: reentry/detached */
         client->backend->detach(client->store, &part->hold);
     else

@@ -90,6 +90,12 @@ MODELS = {
             (["NO_RECLAIM"], False),
             (["OLD_EXPIRY"], False),
             (["OLD_CHECK"], False),
+            (["LIFETIME"], False),
+            (["LATE_RENEWAL"], False),
+            (["FROZEN", "WITNESS"], True),
+            (["FROZEN", "WITNESS", "FIXED_PERIOD"], False),
+            (["SLOW"], True),
+            (["SLOW", "NO_PROLONG"], False),
         ],
     ),
     "eviction": (

@@ -56,7 +56,27 @@ void sim_plan_add_defaults(struct sim_plan *plan, bool protect)
     }
 }
 
-/* One eviction in eight also hits the recovery marker, as an allkeys policy can. */
+/* A server that has only evicted keys must not stop all locks for a recovery period. */
+static void check_no_recovery(struct sim_world *w, void *arg, int64_t number)
+{
+    struct fr_bytes key = fr_text(MARKER), field = fr_text("start");
+    const struct fr_entry *marker = fr_peek(&w->server.db, &key);
+    const struct fr_bytes *start = marker != NULL ? fr_hash_get(marker, &field) : NULL;
+
+    (void)arg;
+    (void)number;
+    for (int i = 0; i < w->plan.n_faults; i++) {
+        enum sim_fault_kind kind = w->plan.fault[i].kind;
+
+        if (kind == SIM_RESTART || kind == SIM_RESTART_EMPTY || kind == SIM_FLUSHALL ||
+            kind == SIM_FAILOVER)
+            return;
+    }
+    if (start != NULL && !fr_is(start, "0"))
+        sim_fail(w, "an eviction has started a recovery period");
+}
+
+/* One eviction in four also hits the recovery marker, as an allkeys policy can. */
 static void evict(struct sim_world *w, void *arg, int64_t number)
 {
     const struct sim_fault *fault = arg;
@@ -66,8 +86,9 @@ static void evict(struct sim_world *w, void *arg, int64_t number)
     w->loss_ns = w->evicted_ns[fault->lock] = w->now_ns;
     w->server.db.n_evicted++;
     sim_operator(w, "DEL", sim_lock_name(fault->lock), NULL);
-    if (fault->amount % 8 == 0)
+    if (fault->amount % 4 == 0)
         sim_operator(w, "DEL", MARKER, NULL);
+    sim_at(w, w->now_ns + WARM_UP_NS, check_no_recovery, NULL, 0);
 }
 
 bool sim_defaults_inject(struct sim_world *w, struct sim_fault *fault)

@@ -228,12 +228,14 @@ static void cmd_time(struct fr_call *call)
 /* INFO for scripts. Without a run_id, a client would batch no acquires. */
 static void cmd_info(struct fr_call *call)
 {
-    char text[384];
-    int len = snprintf(text, sizeof text,
-                       "run_id:1\r\n%smaster_replid:%040x\r\nused_memory:%d\r\nmaxmemory:100\r\n"
-                       "maxmemory_policy:volatile-lru\r\nevicted_keys:%u\r\n",
-                       call->db->replication, call->db->replid, call->db->is_nearly_full ? 99 : 10,
-                       call->db->n_evicted);
+    char text[512];
+    int len =
+        snprintf(text, sizeof text,
+                 "#\r\nrun_id:1\r\n%smaster_replid:%040x\r\nused_memory:%d\r\nmaxmemory:100\r\n"
+                 "maxmemory_policy:allkeys-lru\r\nevicted_keys:%u\r\n"
+                 "cmdstat_flushall:calls=%u\r\n",
+                 call->db->replication, call->db->replid, call->db->is_nearly_full ? 99 : 10,
+                 call->db->n_evicted, call->db->n_flushes);
 
     fr_bulk(call->out, text, (size_t)len);
 }

@@ -57,6 +57,7 @@ struct fr_db {
     unsigned replid;
     bool is_nearly_full; /* INFO shows that the server is about to evict keys */
     unsigned n_evicted;
+    unsigned n_flushes;
     char replication[128]; /* further lines of INFO replication */
     char cluster_nodes[384];
 };

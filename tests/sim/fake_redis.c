@@ -257,6 +257,7 @@ static void flush_all(struct fr_server *server)
     server->db.now_us = now_us;
     server->db.oom = oom;
     server->db.misconf = misconf;
+    server->db.n_flushes++;
 }
 
 static void run_data(struct fr_server *server, struct fr_call *call)

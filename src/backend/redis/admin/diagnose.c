@@ -16,6 +16,7 @@
 #include "backend/redis/conn/errors.h"
 #include "backend/redis/node/barrier.h"
 #include "backend/redis/node/info.h"
+#include "backend/redis/node/shards.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/request.h"
@@ -579,6 +580,17 @@ static void report_no_recovery(struct server *s)
                N_("%s cannot work here: no lock is granted"), "recovery_period");
 }
 
+/* Scripts of clients without recovery_period read the marker of the other clients as an undeclared
+ * key. Warns if there is such a marker, but the handshake's script could not read it. */
+static void check_undeclared_keys(struct server *s)
+{
+    if (parse_number(SEND(s, "HGET", s->session.store->recovery.marker, "period")->str) > 0 &&
+        s->session.marker_period_ms == 0)
+        REPORT(
+            s, WARN, "same-period", N_("give every client the same recovery_period"),
+            N_("other clients have a recovery_period, but this client has not adopted it, and can acquire the locks that they are restoring"));
+}
+
 /* Reports what the default settings protect, and a recovery period that is running. */
 static void check_short_wait(struct server *s)
 {
@@ -587,17 +599,28 @@ static void check_short_wait(struct server *s)
         SEND(s, "HMGET", s->session.store->recovery.default_marker, "start", "wait");
     long long wait_ms = parse_number(pawli_reply_at(marker, 1)->str);
 
-    if (info_equals(s, "master_replid:", ""))
-        REPORT(
-            s, can_fail_over(s) || s->info_len == 0 ? WARN : INFO, "recovery",
-            s->info_len == 0 ? N_("pawl acl prints the required ACL rule") : NULL,
-            N_("locks stay exclusive after a restart or a flush, but without a replication ID from INFO, pawl can miss a failover"));
-    else
+    char run_id[PAWLI_RUN_ID_SIZE];
+
+    if (wait_ms > 0)
+        wait_ms += strtoll(pawli_reply_at(marker, 0)->str, NULL, 10) / 1000 - now_ms;
+    /* What counts is the INFO that scripts get. Some services refuse it only to them. */
+    pawli_shard_run_id(
+        SEND(s, "EVAL", pawli_shard_script, "1", s->session.store->recovery.default_marker),
+        run_id);
+    if (run_id[0] != '\0')
         REPORT(
             s, OK, "recovery", NULL,
             N_("locks stay exclusive after a restart, a flush or a failover, if their holders reach the server within 1.5 s"));
-    if (wait_ms > 0)
-        wait_ms += strtoll(pawli_reply_at(marker, 0)->str, NULL, 10) / 1000 - now_ms;
+    else if (!info_equals(s, "run_id:", ""))
+        REPORT(
+            s, WARN, "recovery", N_("use fencing tokens"),
+            N_("scripts cannot read INFO: locks stay exclusive after a restart or a flush, but pawl can miss a failover that keeps the connections open"));
+    else
+        REPORT(
+            s, can_fail_over(s) || s->info_len == 0 ? WARN : INFO, "recovery",
+            s->info_len == 0 ? N_("pawl acl prints the required ACL rule") : NULL,
+            N_("without a run id from INFO, locks stay exclusive after a flush, and from Redis 7 after a restart, but pawl can miss a failover"));
+    check_undeclared_keys(s);
     if (wait_ms >= 1000)
         REPORT(s, WARN, "recovering", NULL,
                N_("the server has lost held locks: it grants no locks for about %s s"),

@@ -431,7 +431,11 @@ static int on_handshake_reply(struct pawli_conn *conn, const redisReply *reply)
     next = handshake_step(conn, conn->step);
     if (rc < 0 || (next != NULL && !awaits_earlier_replies(conn, next)))
         return rc;
-    if (next != NULL && next->is_needed(conn))
+    while (next != NULL && !next->is_needed(conn)) {
+        conn->step += next->repeats + 1;
+        next = handshake_step(conn, conn->step);
+    }
+    if (next != NULL)
         return send_handshake(conn);
     pawli_dialer_accept(&conn->dialer);
     pawli_loop_timer_clear(conn->config->loop, &conn->timer);

@@ -71,7 +71,7 @@ struct pawli_conn_config {
 void pawli_conn_config_init(struct pawli_conn_config *config);
 void pawli_conn_config_destroy(struct pawli_conn_config *config);
 
-/* One command of the handshake. All steps are sent in one write, except for a last step that has an
+/* One command of the handshake. All steps are sent in one write, except for those that have an
  * is_needed callback. */
 struct pawli_handshake_step {
     const char *command; /* if NULL, encode() appends the command to conn->out instead */
@@ -82,7 +82,7 @@ struct pawli_handshake_step {
     /* How many extra times the command is sent. The callbacks can read conn->repetition to tell the
      * repetitions apart. */
     size_t repeats;
-    /* Makes the step conditional, which is allowed only for the last step. The function is called
+    /* Makes the step conditional, and all later steps must be too. The function is called
      * once all earlier steps have their replies, and the step is sent only if it returns true. */
     bool (*is_needed)(const struct pawli_conn *conn);
 };

@@ -9,12 +9,15 @@
 #include <pawl.h>
 
 #include "backend/backend.h"
+#include "backend/redis/lock/keep.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/replacement.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
+#include "backend/redis/protocol/operations.h"
 #include "backend/redis/protocol/request.h"
+#include "backend/redis/topology/topology.h"
 #include "net/loop.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
@@ -25,6 +28,10 @@
 /* Claims and reclaims overtake all other requests. Without this limit, those of a client with very
  * many locks would keep the server busy beyond the command timeout. */
 #define PENDING_MAX 2048
+/* More claims than this may need several round trips, so they keep the short wait running. */
+#define FEW_CLAIMS 16
+/* How many kept holds are checked in one call-in period, unless the server asks for claims. */
+#define CHECKS_MAX 256
 
 /* One call of call_in.lua, which owns its key and its claims. */
 struct call {
@@ -41,6 +48,7 @@ struct reclaim {
 };
 
 static void on_reply(struct pawli_request *req);
+static void check_kept_holds(struct pawli_redis_store *store);
 
 static struct pawli_node *node_of(const struct pawli_redis_store *store,
                                   const struct pawli_key *key)
@@ -109,6 +117,26 @@ static void call_in_at_each_node(struct pawli_redis_store *store)
     }
 }
 
+/* Calls in without claims. @name is without the prefix, and only selects the node. */
+static void call_in_by_name(struct pawli_redis_store *store, const char *name, size_t name_len)
+{
+    struct pawli_key *key = NULL;
+    struct call *call;
+
+    (void)pawli_key_new(store->env->options->prefix, name, name_len, &key);
+    call = new_call(store, key, 0);
+    if (call != NULL)
+        pawli_redis_send(store, &call->req);
+}
+
+static void call_in_now(struct pawli_redis_store *store)
+{
+    if (pawli_list_empty(&store->call_in.claims))
+        call_in_by_name(store, "any", strlen("any"));
+    else
+        call_in_at_each_node(store);
+}
+
 /* Each period has its call-in, even if earlier ones have no reply yet. On a slow network, they then
  * still reach the server twice a second.
  * model: short_wait/call-in */
@@ -119,16 +147,18 @@ static void on_timer(struct pawli_timer *timer)
     struct pawli_call_in *call_in = &store->call_in;
     bool is_unanswered = call_in->awaits_reply;
 
-    pawli_replacement_probe_stop(&call_in->probe);
+    check_kept_holds(store);
     call_in->awaits_reply = !pawli_list_empty(&call_in->claims);
     if (!call_in->awaits_reply && call_in->is_in_wait)
-        pawli_call_in_now(store);
+        call_in_now(store);
     call_in->is_in_wait = false;
+    if (!call_in->awaits_reply || !store->recovery.is_default)
+        pawli_replacement_stop(&call_in->replacement);
     if (!call_in->awaits_reply)
         return;
     if (store->recovery.is_default)
-        pawli_replacement_look(&call_in->probe, store->topology->ops->primary(store->topology, 0),
-                               is_unanswered);
+        pawli_replacement_look(&call_in->replacement,
+                               store->topology->ops->primary(store->topology, 0), is_unanswered);
     call_in_at_each_node(store);
     pawli_loop_timer_set(store->loop, timer, pawli_after_ns(PAWLI_CALL_IN_MS));
 }
@@ -170,8 +200,9 @@ static void on_reclaim_reply(struct pawli_request *req)
     free(reclaim);
 }
 
-/* Restores a hold for the rest of its lease. Returns false if memory runs out. */
-static bool send_reclaim(struct pawli_claim *claim, int64_t ttl_ms)
+/* Restores a hold for the rest of its time. @is_asked says that the server has asked for that.
+ * Returns false if memory runs out. */
+static bool send_reclaim(struct pawli_claim *claim, int64_t ttl_ms, bool is_asked)
 {
     struct pawli_redis_hold *hold = pawli_redis_hold_of(claim->hold);
     struct reclaim *reclaim = malloc(sizeof *reclaim);
@@ -179,8 +210,13 @@ static bool send_reclaim(struct pawli_claim *claim, int64_t ttl_ms)
     if (reclaim == NULL)
         return false;
     reclaim->hold = hold;
-    (void)pawli_redis_format_hold(hold, reclaim->holds);
-    reclaim->req = pawli_redis_reclaim_request(hold, reclaim->holds, ttl_ms, on_reclaim_reply);
+    if (claim->kept != NULL) {
+        reclaim->req = pawli_kept_request(claim->kept, reclaim->holds, on_reclaim_reply);
+    } else {
+        (void)pawli_redis_format_hold(hold, reclaim->holds);
+        reclaim->req = pawli_redis_reclaim_request(hold, reclaim->holds, ttl_ms, on_reclaim_reply);
+    }
+    reclaim->req.reclaim.is_claim = is_asked && hold->store->call_in.n_pending >= FEW_CLAIMS;
     reclaim->req.deadline_ns = pawli_after_ns(ttl_ms);
     claim->is_reclaiming = true;
     hold->refs++;
@@ -188,12 +224,41 @@ static bool send_reclaim(struct pawli_claim *claim, int64_t ttl_ms)
     return true;
 }
 
+/* Forgets the kept holds that have ended, and asks the server about those that are due. */
+static void check_kept_holds(struct pawli_redis_store *store)
+{
+    struct pawli_list checked;
+    size_t n_checked = 0;
+
+    pawli_list_init(&checked);
+    FOR_EACH_SAFE (struct pawli_kept_hold, kept, &store->kept, link) {
+        struct pawli_claim *claim = &kept->hold.claim;
+        int64_t ttl_ms = remaining_ms(claim);
+
+        if (ttl_ms <= 0) {
+            pawli_kept_drop(kept);
+        } else if (n_checked < CHECKS_MAX && store->call_in.n_pending < PENDING_MAX &&
+                   !claim->is_reclaiming && pawli_kept_is_due(kept) &&
+                   send_reclaim(claim, ttl_ms, false)) {
+            store->call_in.n_pending++;
+            n_checked++;
+            pawli_list_remove(&kept->link);
+            pawli_list_append(&checked, &kept->link);
+        }
+    }
+    pawli_list_splice(&store->kept, &checked);
+}
+
 /* ---- Claims ---- */
 
 static void send_batch(struct call **batch)
 {
-    if (*batch != NULL)
-        pawli_redis_send((*batch)->store, &(*batch)->req);
+    if (*batch == NULL)
+        return;
+    /* Like a call-in, announce that there are further claims. */
+    if ((*batch)->store->call_in.n_pending >= FEW_CLAIMS)
+        (*batch)->req.call_in.proof_age_ms = INT32_MAX;
+    pawli_redis_send((*batch)->store, &(*batch)->req);
     *batch = NULL;
 }
 
@@ -205,7 +270,9 @@ static bool add_to_batch(struct pawli_redis_store *store, struct call **batch, s
     struct pawli_claim_item item = { .key = pawli_key_from_name(claim->hold->name),
                                      .owner = strdup(claim->hold->owner),
                                      .token = claim->token,
-                                     .ttl_ms = ttl_ms };
+                                     .ttl_ms = ttl_ms,
+                                     .first_ttl_ms = pawli_first_ttl_ms(
+                                         claim->hold->lease_ms, claim->hold->max_lifetime_ms) };
 
     if (*batch == NULL)
         *batch = new_call(store, pawli_key_from_name(claim->hold->name), n_max);
@@ -244,8 +311,8 @@ static void send_claims(struct pawli_redis_store *store, struct pawli_node *node
             break;
         }
         claim->was_sent = true;
-        if (must_reclaim ? send_reclaim(claim, ttl_ms)
-                         : add_to_batch(store, &batch, n_max, claim, ttl_ms))
+        if (must_reclaim || claim->kept != NULL ? send_reclaim(claim, ttl_ms, true)
+                                                : add_to_batch(store, &batch, n_max, claim, ttl_ms))
             call_in->n_pending++;
     }
     send_batch(&batch);
@@ -291,15 +358,31 @@ static void on_reply(struct pawli_request *req)
 void pawli_call_in_init(struct pawli_redis_store *store)
 {
     pawli_list_init(&store->call_in.claims);
+    pawli_list_init(&store->kept);
     store->call_in.timer.fire = on_timer;
 }
 
 void pawli_call_in_destroy(struct pawli_redis_store *store)
 {
     pawli_loop_timer_clear(store->loop, &store->call_in.timer);
-    pawli_replacement_probe_stop(&store->call_in.probe);
+    pawli_replacement_stop(&store->call_in.replacement);
+    FOR_EACH_SAFE (struct pawli_kept_hold, kept, &store->kept, link)
+        pawli_kept_drop(kept);
     while (!pawli_list_empty(&store->call_in.claims))
         pawli_list_remove(store->call_in.claims.next);
+}
+
+/* On Sentinel and Cluster, a recent stamp spares the server a recovery period when it evicts its
+ * marker. A client whose holds end before their first call-in would never get a stamp. */
+static void refresh_stamp(struct pawli_redis_store *store, const struct pawli_key *key)
+{
+    struct pawli_node *node = node_of(store, key);
+
+    if (!node->server.can_evict_marker || node->tenure.age_ms == 0 ||
+        pawli_boot_ns() < node->stamp_requested_ns + PAWLI_CALL_IN_MS * PAWLI_NS_PER_MS)
+        return;
+    node->stamp_requested_ns = pawli_boot_ns();
+    call_in_by_name(store, key->name + key->prefix_len, key->name_len - key->prefix_len);
 }
 
 void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *claim,
@@ -315,22 +398,42 @@ void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *clai
     *claim = (struct pawli_claim){
         .hold = hold, .key = key, .id = id, .token = grant->token, .proven_ns = grant->sent_ns
     };
-    pawli_list_append(&call_in->claims, &claim->link);
+    pawli_list_append(call_in->claims.next, &claim->link); /* inserts before the first claim */
     start_timer(store);
+    if (store->recovery.period_ms > 0)
+        refresh_stamp(store, key);
 }
 
-void pawli_call_in_now(struct pawli_redis_store *store)
+void pawli_call_in_keep(const struct pawli_redis_hold *hold, int64_t lease_end_ns)
 {
-    struct pawli_key *key = NULL;
-    struct call *call;
+    struct pawli_redis_store *store = hold->store;
+    struct pawli_grant grant = { .token = hold->token, .sent_ns = hold->claim.proven_ns };
+    /* A hold without a claim has no marker, or was granted to another client. */
+    struct pawli_kept_hold *kept =
+        hold->claim.hold != NULL && !store->closing ? pawli_kept_new(hold, lease_end_ns) : NULL;
 
-    if (!pawli_list_empty(&store->call_in.claims)) {
-        call_in_at_each_node(store);
+    if (kept == NULL)
         return;
-    }
-    /* Outside a cluster, a call without claims does not send its key. */
-    (void)pawli_key_new(NULL, "any", strlen("any"), &key);
-    call = new_call(store, key, 0);
-    if (call != NULL)
-        pawli_redis_send(store, &call->req);
+    pawli_call_in_add(store, &kept->hold.claim, &kept->hold.base, kept->hold.key,
+                      kept->hold.base.id, &grant);
+    kept->hold.claim.kept = kept;
+}
+
+void pawli_call_in_connected(struct pawli_redis_store *store)
+{
+    struct pawli_topology *topology = store->topology;
+    struct pawli_node *node = topology->ops->primary(topology, 0);
+
+    /* Holds from before this connect must be claimed with the stamp from before it. */
+    if (pawli_list_empty(&store->call_in.claims))
+        memcpy(node->stamp, node->server.stamp, sizeof node->stamp);
+    /* A client without locks calls in too, so that a short wait is over by its next acquire. */
+    if (topology->uses_locks && topology->config->n_connects > 1)
+        call_in_now(store);
+}
+
+void pawli_call_in_at(struct pawli_redis_store *store, const struct pawli_key *key)
+{
+    if (node_of(store, key)->stamp[0] != '\0')
+        call_in_by_name(store, key->name + key->prefix_len, key->name_len - key->prefix_len);
 }

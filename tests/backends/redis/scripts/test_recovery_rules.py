@@ -97,6 +97,19 @@ def test_uptime_counts_only_if_the_server_has_kept_its_data(
         assert intact_ms == ((uptime_s - 1) * 1000 if expected else 0), server
 
 
+@pytest.mark.parametrize(
+    "version, pending, freed, may_hide",
+    [("7.2.4", 1, 1, False), ("7.4.0", 1, 0, True), ("8.8.0", 0, 1, True), ("8.8.0", 0, 0, False)],
+)
+def test_objects_freed_in_the_background_may_hide_a_flush(
+    evaluate, version, pending, freed, may_hide
+):
+    [(_, texts)] = captured("new", ["redis-8.8"])
+    texts["server"] = f"redis_version:{version}\r\n" + texts["server"]
+    texts["memory"] = f"lazyfree_pending_objects:{pending}\r\nlazyfreed_objects:{freed}\r\n"
+    assert bool(evaluate("parse_history(texts).may_hide_flush", texts=texts)) == may_hide
+
+
 @pytest.mark.parametrize("refused", ["server", "commandstats", "cluster"])
 def test_uptime_does_not_count_if_a_command_is_refused(evaluate, refused):
     for _, texts in captured("cluster: new"):

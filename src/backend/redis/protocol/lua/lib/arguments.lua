@@ -48,7 +48,7 @@ local RENEWAL_FORMAT = 'sssss'
 -- The first three of those fields, which are all that the fast path needs.
 local RENEWAL_UP_TO_LEASE = 'sss'
 
--- In call_in, three shared arguments are followed by one packed argument for each claim.
-local N_CALL_IN_SHARED_ARGS = 3
--- owner, id, token, mode, ttl_ms
-local CLAIM_FORMAT = 'ssss'
+-- In call_in, four shared arguments are followed by one packed argument for each claim.
+local N_CALL_IN_SHARED_ARGS = 4
+-- owner, id, token, ttl_ms, first_ttl_ms
+local CLAIM_FORMAT = 'sssss'

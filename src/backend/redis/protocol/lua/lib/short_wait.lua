@@ -1,8 +1,8 @@
 -- The short wait. When the server cannot tell whether it still knows every held lock, it grants
 -- nothing for SHORT_WAIT_MS. Clients that hold locks call in (call_in.lua) three times as often,
 -- and claim their locks. A wait has one of two causes:
---   RECOVERY_MAYBE_LOST     a restart, a flush or a failover, for a client without recovery_period.
---                           A claim that finds its lock missing starts a whole recovery period.
+--   RECOVERY_MAYBE_LOST     a missing or outdated marker, for a client without recovery_period. The
+--                           claims decide whether a recovery period follows: see evidence.lua.
 --   RECOVERY_MAYBE_EVICTED  an eviction while the ledger (ledger.lua) did not list all locks.
 --                           The claims complete the ledger.
 --
@@ -10,6 +10,7 @@
 -- are in microseconds.
 --   short_end, short_cause  the end and the cause of the last short wait
 --   short_seen   when a script last ran in that wait; absent if it cannot be prolonged any more
+--   claimed   when the claims of a client with many locks last made progress
 --   checked   when a check last found nothing wrong; negative if there is a ledger, and absent
 --             during a wait
 
@@ -89,7 +90,7 @@ end
 -- Checks the server's memory, and starts or continues a short wait. Returns the table status for
 -- check_recovery, or nil and the server's error. key is the marker.
 --
--- doubt is nil, or says why a client without recovery_period suspects a data loss: see
+-- doubt is set if a client without recovery_period suspects a data loss: see
 -- start_recovery. may_save is false during a recovery period, whose check must not be skipped.
 -- client.counter is set only if the request may take a free lock.
 -- model: short_wait/start
@@ -104,11 +105,7 @@ local function update_status(key, client, doubt, may_save, now_us)
   end
   if doubt then
     --@import start_short_wait
-    -- A marker that has vanished from a running, evicting server was evicted. The other locks are
-    -- then still there, and need no recovery period.
-    local is_eviction = doubt == MARKER_VANISHED and memory.n_evicted > 0
-    start_short_wait(status, is_eviction and RECOVERY_MAYBE_EVICTED or RECOVERY_MAYBE_LOST,
-                     now_us + SHORT_WAIT_MS * 1000, now_us)
+    start_short_wait(status, RECOVERY_MAYBE_LOST, now_us + SHORT_WAIT_MS * 1000, now_us)
   end
   if memory.wait_until_us then
     --@import start_short_wait
@@ -124,6 +121,10 @@ local function update_status(key, client, doubt, may_save, now_us)
   if status.short_wait then
     local left_ms = math.ceil((status.short_end - now_us) / 1000)
     status.refusal = {PAWL_ENOTREADY, now_us, left_ms, status.short_wait}
+    -- A release leaves a tombstone until then, so that no other request restores its hold.
+    if status.short_wait == RECOVERY_MAYBE_LOST then
+      status.end_us = status.short_end + MAX_LATENCY_US
+    end
   elseif may_save and (is_protected or client.counter and not status.has_ledger) then
     save_check(status, now_us)
   end

@@ -1,0 +1,131 @@
+/* The copies of holds that outlast their handles. See keep.h. */
+#include "backend/redis/lock/keep.h"
+
+#include <stdbool.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "backend/backend.h"
+#include "backend/redis/lock/store.h"
+#include "backend/redis/protocol/format.h"
+#include "backend/redis/protocol/request.h"
+#include "core/lock_name.h"
+#include "platform/libc.h"
+#include "platform/platform.h"
+#include "util/list.h"
+#include "util/timers.h"
+
+/* Bounds the memory of a client that leaves very many locks behind, to about 20 MB. */
+#define KEPT_MAX 10000
+/* Another process can release a detached lock. Until this client has noticed that, it would restore
+ * the lock after a data loss. Only an operator can end a minimum hold, so that is checked less. */
+#define DETACHED_CHECK_MS 2000
+#define RELEASED_CHECK_MS 10000
+/* A minimum hold of this length stores state, such as the checkpoint of a scheduled job. Its
+ * readers take its presence as a sign that the server has lost nothing, so it must not return. */
+#define CHECKPOINT_MS (INT64_C(7) * 24 * 3600 * 1000)
+
+static struct pawli_kept_hold *kept_of(struct pawli_hold *hold)
+{
+    return PAWLI_CONTAINER(hold, struct pawli_kept_hold, hold.base);
+}
+
+static int64_t remaining_ns(struct pawli_hold *hold, uint64_t token)
+{
+    (void)token;
+    return kept_of(hold)->end_ns - pawli_boot_ns();
+}
+
+static void on_lost(struct pawli_hold *hold, int reason)
+{
+    (void)reason;
+    pawli_kept_drop(kept_of(hold));
+}
+
+static void on_finished(struct pawli_hold *hold)
+{
+    pawli_name_unref(hold->name);
+    free(kept_of(hold));
+}
+
+struct pawli_kept_hold *pawli_kept_new(const struct pawli_redis_hold *hold, int64_t lease_end_ns)
+{
+    static const struct pawli_hold_events events = { .remaining_ns = remaining_ns,
+                                                     .lost = on_lost,
+                                                     .finished = on_finished };
+    struct pawli_redis_store *store = hold->store;
+    int64_t end_ns = MAX(lease_end_ns, hold->granted_ns + hold->base.min_hold_ms * PAWLI_NS_PER_MS);
+    size_t owner_size = strlen(hold->base.owner) + 1;
+    struct pawli_kept_hold *kept;
+
+    /* The short wait after a data loss outlasts a lock that is about to end. */
+    if (end_ns <= pawli_after_ns(PAWLI_SHORT_WAIT_MS) || hold->base.min_hold_ms >= CHECKPOINT_MS ||
+        (kept = malloc(sizeof *kept + owner_size)) == NULL)
+        return NULL;
+    kept->hold = (struct pawli_redis_hold){ .base = hold->base,
+                                            .token = hold->token,
+                                            .granted_ns = hold->granted_ns,
+                                            .lifetime_ms = hold->lifetime_ms };
+    kept->hold.base.events = &events;
+    kept->hold.base.owner = memcpy(kept->owner, hold->base.owner, owner_size);
+    kept->lease_end_ns = lease_end_ns;
+    kept->end_ns = end_ns;
+    if (pawli_redis_hold_init(store, &kept->hold) < 0) {
+        free(kept);
+        return NULL;
+    }
+    (void)pawli_name_ref(hold->base.name);
+    if (store->n_kept == KEPT_MAX)
+        pawli_kept_drop(PAWLI_CONTAINER(store->kept.next, struct pawli_kept_hold, link));
+    pawli_list_append(&store->kept, &kept->link);
+    store->n_kept++;
+    return kept;
+}
+
+void pawli_kept_drop(struct pawli_kept_hold *kept)
+{
+    if (pawli_list_empty(&kept->link))
+        return;
+    pawli_list_remove(&kept->link);
+    pawli_list_remove(&kept->hold.claim.link);
+    kept->hold.store->n_kept--;
+    pawli_redis_hold_unref(&kept->hold);
+}
+
+void pawli_kept_drop_id(struct pawli_redis_store *store, const char *id)
+{
+    FOR_EACH_SAFE (struct pawli_kept_hold, kept, &store->kept, link)
+        if (strcmp(kept->hold.base.id, id) == 0)
+            pawli_kept_drop(kept);
+}
+
+bool pawli_kept_is_due(const struct pawli_kept_hold *kept)
+{
+    int64_t period_ms = kept->hold.store->recovery.period_ms;
+    int64_t interval_ms = kept->lease_end_ns != 0 ? DETACHED_CHECK_MS : RELEASED_CHECK_MS;
+
+    /* With a fixed recovery period, the server asks for no claims. This check then restores the
+     * hold, and must fall into the period as a renewal does. */
+    if (period_ms > 0)
+        interval_ms = MIN(interval_ms, period_ms / 3);
+    return kept->hold.claim.proven_ns + interval_ms * PAWLI_NS_PER_MS <= pawli_boot_ns();
+}
+
+struct pawli_request pawli_kept_request(struct pawli_kept_hold *kept,
+                                        char holds[PAWLI_HOLD_TEXT_SIZE],
+                                        void (*done)(struct pawli_request *req))
+{
+    int64_t now_ns = pawli_boot_ns();
+    bool has_lease = kept->lease_end_ns > now_ns;
+    int64_t left_ns = (has_lease ? kept->lease_end_ns : kept->end_ns) - now_ns;
+    struct pawli_request req;
+
+    holds[0] = '\0';
+    if (has_lease)
+        (void)pawli_redis_format_hold(&kept->hold, holds);
+    req = pawli_redis_reclaim_request(&kept->hold, holds, MAX(left_ns / PAWLI_NS_PER_MS, 1), done);
+    req.op = PAWLI_OP_KEEP;
+    req.reclaim.min_hold_ms = kept->hold.base.min_hold_ms;
+    return req;
+}

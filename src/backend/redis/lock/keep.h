@@ -1,0 +1,37 @@
+/* Remembers the locks that this client has left in the server without a handle: a released lock
+ * during its minimum hold time, and a detached lock during its lease. Nobody renews such a kept
+ * hold, so after a data loss only this client can restore it (lua/keep.lua). call_in.c sends the
+ * requests. Runs on the event loop. */
+#ifndef PAWLI_REDIS_LOCK_KEEP_H
+#define PAWLI_REDIS_LOCK_KEEP_H
+
+#include <stdbool.h>
+#include <stdint.h>
+
+#include "backend/redis/lock/store.h"
+#include "backend/redis/protocol/request.h"
+#include "util/list.h"
+
+struct pawli_kept_hold {
+    struct pawli_redis_hold hold; /* a copy, because the engine frees the original */
+    struct pawli_list link;       /* in pawli_redis_store.kept, least recently checked first */
+    int64_t lease_end_ns;         /* 0 if the hold was released */
+    int64_t end_ns;               /* of the lease or the minimum hold time, whichever is later */
+    char owner[];
+};
+
+/* Copies @hold, whose lease ends at @lease_end_ns. The caller must add the copy's claim. Returns
+ * NULL if the lock ends too soon to need that, or if memory runs out. */
+struct pawli_kept_hold *pawli_kept_new(const struct pawli_redis_hold *hold, int64_t lease_end_ns);
+/* Forgets a kept hold and its claim. Does nothing if that has already happened. */
+void pawli_kept_drop(struct pawli_kept_hold *kept);
+/* Forgets the kept hold with this id, if there is one. */
+void pawli_kept_drop_id(struct pawli_redis_store *store, const char *id);
+/* Returns whether it is time to ask the server whether it still has the hold. */
+bool pawli_kept_is_due(const struct pawli_kept_hold *kept);
+/* Returns the request that checks or restores the hold. It points to @holds. */
+struct pawli_request pawli_kept_request(struct pawli_kept_hold *kept,
+                                        char holds[PAWLI_HOLD_TEXT_SIZE],
+                                        void (*done)(struct pawli_request *req));
+
+#endif
