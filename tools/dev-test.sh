@@ -111,6 +111,23 @@ run_pytest()
         --dist "$distribution" -m "$marker" "$@" </dev/null
 }
 
+# The recovery rules depend on how each server reports restarts, flushes and evictions. ./dev test
+# runs these tests on the system's server, which is Redis 7 on Debian 12.
+test_servers()
+{
+    build_for_tests slow
+    status=0
+    for server in redis-server=8 valkey-server=9; do
+        install_conda "${server%=*}-${server#*=}" "$server"
+        export PAWL_REDIS_SERVER="$prefix/bin/${server%=*}"
+        (run_pytest "$build" --all backends/redis/test_default_recovery.py \
+            backends/redis/test_recovery_evidence.py backends/redis/test_eviction.py \
+            backends/redis/scripts/test_recovery_scripts.py bindings/python/test_kept_holds.py "$@") ||
+            status=1
+    done
+    return "$status"
+}
+
 sanitize()
 {
     case ${1:-} in

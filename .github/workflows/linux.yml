@@ -39,6 +39,7 @@ jobs:
         if: matrix.image == 'debian:12'
       - run: ./dev test
       - run: ./dev test --slow
+      - run: ./dev test-servers
       - run: ./dev test --overload
 
   sanitizers:
