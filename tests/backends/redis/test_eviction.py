@@ -274,6 +274,16 @@ def test_evicted_group_is_restored_with_all_its_holders(evicting, actor, mode):
     assert rival.attempt().result == OK
 
 
+def test_evicted_group_that_is_too_large_to_copy_stays_busy(evicting, actor):
+    readers, writer = actor(evicting.url, "shared=1"), actor(evicting.url)
+    start_ledger(evicting, writer)
+    readers.send("line", "r", 130, "k", 30000, 20000, -1)
+    assert {readers.got(f"r{number}").result for number in range(130)} == {OK}
+    evict(evicting)
+    readers.release("r0")
+    assert writer.attempt().result == BUSY
+
+
 def test_waiter_gets_an_evicted_lock_at_its_release(evicting, actor):
     holder, waiter = actor(evicting.url), actor(evicting.url)
     start_ledger(evicting, holder)

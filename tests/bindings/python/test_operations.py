@@ -15,7 +15,7 @@ from python_binding import ENVIRONMENT, PROGRAMS, is_free, pawl
 import sharding_proxy
 import stores
 from cases import BUILD, await_true
-from redis_format import write_lock_of_newer_format
+from redis_format import write_evicted_lock, write_lock_of_newer_format
 from stores.redis import RedisServer
 
 
@@ -92,6 +92,14 @@ def test_an_unsafe_server_is_logged_once(caplog, query, denied, wanted):
     assert sorted(
         word for line in lines for word in ("failover", "evict") if word in line
     ) == sorted(wanted)
+
+
+def test_evicted_lock_is_listed_as_held(client, redis):
+    write_evicted_lock(redis, "k")
+    [info] = client.list_locks()
+    assert info.evicted and not info.foreign and info.holders[0].state == "evicted"
+    with pytest.raises(pawl.LockBusy, match="evicted"):
+        client.lock("k", wait=0).acquire()
 
 
 def test_busy_error_names_a_key_that_is_not_a_pawl_lock(client, redis):

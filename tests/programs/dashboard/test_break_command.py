@@ -13,6 +13,7 @@ from dashboard_servers import Dashboard, job, on_both_servers, paste, until
 
 import stores
 from pawl_cli import pawl
+from redis_format import write_evicted_lock
 from stores.redis import RedisServer
 
 SECRET = "hunter2"
@@ -81,6 +82,16 @@ def test_name_that_looks_like_an_address(
         [lock] = until(lambda: board.api("locks")["locks"])
         done = paste(lock["holders"][0]["break_command"], tmp_path)
         assert done.returncode == 0 and b"is revoked" in done.stderr, done
+
+
+@on_both_servers
+def test_evicted_lock_is_shown_and_freed(server: type, redis: RedisServer, tmp_path: Path) -> None:
+    write_evicted_lock(redis, "k")
+    with server(tmp_path, redis.url) as board:
+        [lock] = until(lambda: board.api("locks")["locks"])
+        assert (lock["name"], lock["state"]) == ("k", "evicted")
+        assert paste(lock["holders"][0]["break_command"], tmp_path).returncode == 0
+    pawl(redis, "run", "-n", "k", "--", "true", code=0)
 
 
 @pytest.mark.slow
