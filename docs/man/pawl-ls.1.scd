@@ -41,7 +41,7 @@ that the list may be incomplete. The exit code is still 0.
 - corrupt: more holders than the limit
 - no-expiry: it stays taken until it is deleted
 
-Without the application's prefix, names include the prefix, and waiters are still counted.
+Without the application's prefix, names include the prefix, and evicted locks are missing.
 
 # EXAMPLES
 

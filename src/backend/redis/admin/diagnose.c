@@ -326,7 +326,7 @@ static void check_memory(struct server *s)
     else if (has_marker(s))
         REPORT(
             s, limit > 0 ? WARN : INFO, "eviction", fix,
-            N_("maxmemory-policy %s: a held lock may be evicted when memory is full; its holder loses it, and nobody else gets it until its lease ends"),
+            N_("maxmemory-policy %s: a held lock may be evicted when memory is full; pawl restores it, but can miss a sudden eviction"),
             policy);
     else
         REPORT(
