@@ -51,7 +51,8 @@ internal readonly struct LazySequences(LockRequest request, CancellationToken lo
             return null;
         try
         {
-            return element.MakeArrayType() is var type && type.IsAssignableTo(declared) ? type : null;
+            var type = Array.CreateInstance(element, 0).GetType();
+            return type.IsAssignableTo(declared) ? type : null;
         }
         catch (NotSupportedException)
         {
