@@ -17,11 +17,22 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("dotnet-runtimes")]
 
 HERE = Path(__file__).parent
 FORMS = HERE / "dotnet_reentry"
-# The forms that pawl cannot refuse where it cannot read the state machines of async methods.
-NEED_STATE_MACHINES = {
-    "blocking in an async call without await": "re-entered",
-    "sync over async in an async call without await": "re-entered",
-}
+# Native AOT hides the state machines of async methods, so pawl cannot refuse these forms there.
+NEED_STATE_MACHINES = dict.fromkeys(
+    [
+        "blocking in an async call without await",
+        "sync over async in an async call without await",
+        "sync over async in a timer while the holder computes",
+        "blocking while the holder awaits a semaphore",
+        "blocking while the holder awaits a stream",
+        "blocking while the holder awaits a channel",
+        "blocking while the holder awaits a task that computes",
+        "blocking while the holder computes",
+        "blocking while the holder yields",
+    ],
+    "re-entered",
+)
+PROFILER_STATES = ("off", "on", "changing")
 each_kind_of_async = pytest.mark.parametrize(
     "feature, method_kind",
     [("Features=runtime-async=off", "IL"), ("Features=runtime-async=on", "Async")],
@@ -43,9 +54,9 @@ def run(*command):
     return done.stdout
 
 
-def check_forms(*command, timeout_s=20, forms=()):
+def check_forms(*command, timeout_s=20, profiler="off", forms=()):
     """Return the program's description of its runtime, and what went wrong in each form."""
-    runtime, *failures = run(*command, timeout_s, *forms).splitlines()
+    runtime, *failures = run(*command, timeout_s, profiler, *forms).splitlines()
     return runtime, dict(line.split(": ", 1) for line in failures)
 
 
@@ -69,18 +80,22 @@ def untrimmed(pawl_dll, tmp_path_factory):
     return publish(pawl_dll, tmp_path_factory.mktemp("untrimmed"), "PublishTrimmed=false")
 
 
-def test_forms(untrimmed):
-    assert check_forms(untrimmed) == (".NET 11, IL", {})
+@pytest.mark.parametrize("profiler", PROFILER_STATES)
+def test_forms(untrimmed, profiler):
+    assert check_forms(untrimmed, profiler=profiler) == (".NET 11, IL", {})
 
 
 def test_forms_in_a_trimmed_program(pawl_dll, tmp_path):
-    assert check_forms(publish(pawl_dll, tmp_path, "PublishTrimmed=true")) == (".NET 11, IL", {})
+    program = publish(pawl_dll, tmp_path, "PublishTrimmed=true")
+    for profiler in PROFILER_STATES:
+        assert check_forms(program, profiler=profiler) == (".NET 11, IL", {}), profiler
 
 
 @pytest.mark.parametrize("trimmed", ["false", "true"])
 def test_forms_with_runtime_async(pawl_dll, tmp_path, trimmed):
     program = publish(pawl_dll, tmp_path, f"Features=runtime-async=on;PublishTrimmed={trimmed}")
-    assert check_forms(program) == (".NET 11, Async", NEED_STATE_MACHINES)
+    for profiler in PROFILER_STATES:
+        assert check_forms(program, profiler=profiler) == (".NET 11, Async", {}), profiler
 
 
 @each_kind_of_async
@@ -90,10 +105,13 @@ def test_siblings_and_callers_stay_out(pawl_dll, tmp_path, feature, method_kind)
 
 @each_kind_of_async
 def test_forms_under_native_aot(pawl_dll, tmp_path, feature, method_kind):
-    runtime, failures = check_forms(publish(pawl_dll, tmp_path, f"{feature};PublishAot=true"))
-    for form in ("in an async iterator", "ToBlockingEnumerable of an async iterator"):
-        assert "handle.Lend()" in failures.pop(form)
-    assert (runtime, failures) == (f".NET 11, {method_kind}", NEED_STATE_MACHINES)
+    program = publish(pawl_dll, tmp_path, f"{feature};PublishAot=true")
+    for profiler in PROFILER_STATES:
+        runtime, failures = check_forms(program, timeout_s=10, profiler=profiler)
+        for form in ("in an async iterator", "ToBlockingEnumerable of an async iterator"):
+            assert "handle.Lend()" in failures.pop(form)
+        assert runtime == f".NET 11, {method_kind}"
+        assert failures.items() <= NEED_STATE_MACHINES.items(), profiler
 
 
 def test_runtime_with_a_renamed_field_admits_no_task_and_says_why(untrimmed, tmp_path):
@@ -105,9 +123,20 @@ def test_runtime_with_a_renamed_field_admits_no_task_and_says_why(untrimmed, tmp
     forms = ["awaited", "async call without await", "lent to WaitAsync", "blocking after an await"]
     _, failures = check_forms(tmp_path / "out/Reentry", timeout_s=2, forms=forms)
     assert failures.keys() == {"awaited", "log"}
-    for message in failures.values():
-        assert "cannot see which task awaits which on .NET 11." in message
-        assert "handle.Lend()" in message
+    assert "lacks System.Threading.Tasks.Task.m_continuationObject." in failures["log"]
+    assert "cannot see which task awaits which on .NET 11." in failures["awaited"]
+    assert "handle.Lend()" in failures["awaited"]
+
+
+def test_runtime_without_the_lookup_of_transactions_is_reported(untrimmed, tmp_path):
+    shutil.copytree(untrimmed.parent, tmp_path / "out")
+    library = tmp_path / "out/System.Transactions.Local.dll"
+    library.write_bytes(
+        library.read_bytes().replace(b"TransactionAndScope\0", b"TransactionAndScopX\0")
+    )
+    _, failures = check_forms(tmp_path / "out/Reentry", forms=["async call without await"])
+    assert failures.keys() == {"log"}
+    assert "lacks System.Transactions.Transaction.GetCurrentTransactionAndScope." in failures["log"]
 
 
 def test_nested_calls_reenter_through_the_pipelines_of_real_frameworks(pawl_dll, tmp_path):
@@ -115,7 +144,14 @@ def test_nested_calls_reenter_through_the_pipelines_of_real_frameworks(pawl_dll,
         dotnet_sdk.msbuild(
             "build", HERE / "dotnet_pipelines", f"-p:PawlAssembly={pawl_dll}", artifacts=tmp_path
         )
-    assert run(dotnet_sdk.find(), dotnet_sdk.assembly("Pipelines", tmp_path)).splitlines() == [
+    expected = [
         f"{framework}: hold count 2, overlap False"
         for framework in ("MassTransit", "Hangfire", "MediatR", "Polly", "AsyncEx")
+    ] + [
+        "HybridCache: with Owner, hold count 2",
+        "FusionCache: with Lend, hold count 2",
+        "Hedging: with Lend, hold count 2",
     ]
+    program = dotnet_sdk.assembly("Pipelines", tmp_path)
+    assert run(dotnet_sdk.find(), program).splitlines() == expected
+    assert run(dotnet_sdk.find(), program, "observed").splitlines() == expected

@@ -1,4 +1,5 @@
 using System.Collections.Concurrent;
+using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Http;
 using Microsoft.Extensions.DependencyInjection;
 using Pawl.AspNetCore;
@@ -168,5 +169,137 @@ public sealed class HolderWaitTests : IDisposable
         Assert.Equal(200, (await app.PostAsync($"{style}/order/1")).Status);
         await app.ReleasedAsync();
         Assert.Equal([true, false, true, true, false, true], entered);
+    }
+
+    // MVC awaits Task<string> through an awaiter of its own, and Task directly.
+    [Theory]
+    [InlineData("mvc/order/1")]
+    [InlineData("mvc/empty")]
+    [InlineData("minimal/order/1")]
+    [InlineData("minimal/empty")]
+    public async Task ABlockingAcquireEntersOnlyIfTheEndpointAwaitsIt(string path)
+    {
+        var (calledBack, entered) = (new TaskCompletionSource(), new ConcurrentQueue<bool>());
+        var attempted = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
+        await using var app = await WebApp.StartAsync(configure: host => host.MapGet("slow", () =>
+        {
+            calledBack.SetResult();
+            return attempted.Task;
+        }));
+        async Task AttemptAsync(Task after, string name, TimeSpan timeout)
+        {
+            await after.ConfigureAwait(ConfigureAwaitOptions.ForceYielding);
+            using var handle = app.Locks.TryAcquire(name, timeout);
+            entered.Enqueue(handle is not null);
+        }
+
+        app.Work.Run = async (http, _) =>
+        {
+            await AttemptAsync(Task.CompletedTask, http.GetLock().Name, Long);
+            var started = AttemptAsync(calledBack.Task, http.GetLock().Name, Short).ContinueWith(_ => attempted.SetResult());
+            await app.Client.GetStringAsync("slow");
+            await started;
+        };
+        Assert.Equal(200, (await app.PostAsync(path)).Status);
+        Assert.Equal([true, false], entered);
+    }
+
+    [Fact]
+    public async Task ARequestThatNeverAwaitsReentersTheLockOfItsScope()
+    {
+        await using var app = await WebApp.StartAsync(configure: host => host.MapPost("sync", (HttpContext http, ILockProvider provider) =>
+        {
+            http.Locks.RunAndHold("k", _ => { });
+            using var nested = provider.Acquire("k");
+            return nested.HoldCount;
+        }));
+        Assert.Equal((200, "2"), await app.PostAsync("sync"));
+    }
+
+    [Fact]
+    public async Task ABlockingHolderThatHasAwaitedIsNamedInTheError()
+    {
+        using var holder = locks.Acquire("k");
+        var busy = await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short));
+        Assert.Contains("through a blocking Acquire, but has since awaited", busy.Message);
+    }
+
+    [Theory]
+    [InlineData(true)]
+    [InlineData(false)]
+    public async Task AWaitThatCanEndEarlyIsLoggedBeforeTheTimeout(bool whenAny)
+    {
+        using var stop = new CancellationTokenSource();
+        var logged = Eventually(() => log.Named("ReentryNeedsLoan").Any()).ContinueWith(_ => stop.Cancel());
+        await using var holder = await locks.AcquireAsync("k");
+        var nested = locks.CanEnter("k", Timeout.InfiniteTimeSpan);
+        await Record.ExceptionAsync(() => whenAny ? Task.WhenAny(nested, logged) : nested.WaitAsync(stop.Token));
+        Assert.Contains("using (handle.Lend())", Assert.Single(log.Named("ReentryNeedsLoan")).Text);
+    }
+
+    [Fact]
+    public async Task ABackgroundTaskThatWaitsForTheReleaseIsNotLogged()
+    {
+        var started = Task.FromResult(false);
+        await locks.RunAsync("k", _ =>
+        {
+            started = locks.CanEnter("k", Long);
+            return Task.Delay(Seconds(0.6));
+        });
+        Assert.True(await started);
+        locks.Dispose(); // delivers the pending log entries
+        Assert.Empty(log.Entries);
+    }
+
+    [Fact]
+    public async Task TheErrorSaysWhetherThisProcessHoldsTheLock()
+    {
+        var url = NewMemoryUrl();
+        using LockProvider here = Connect(url), elsewhere = Connect(url);
+        async Task<string> ErrorAsync() => (await Fails<LockBusyException>(() => here.AcquireAsync("k", Short))).Message;
+
+        // AsTask hides the holder from its nested calls, as a library does that does not pass on the caller's context.
+        await using (var holder = await here.AcquireAsync("k").AsTask())
+        {
+            Assert.Matches(@"this process holds it.* \{ Owner = handle.Owner \}", await ErrorAsync());
+            Assert.True(await here.CanEnter(new("k") { Owner = holder.Owner }));
+        }
+        await using (await elsewhere.AcquireAsync("k").AsTask())
+            Assert.Equal("Lock 'k' is busy.", await ErrorAsync());
+    }
+
+    public static MatrixTheoryData<string, string, string> MiddlewareAndEndpoints =>
+        new(["mvc", "minimal"], ["acquire", "scope", "scope before", "filter"], ["acquire", "blocking", "scope"]);
+
+    [Theory, MemberData(nameof(MiddlewareAndEndpoints))]
+    public async Task AnEndpointMayReenterALockThatItsMiddlewareHoldsToo(string style, string middleware, string endpoint)
+    {
+        const string name = "order:1";
+        await using var app = await WebApp.StartAsync();
+        if (middleware == "filter")
+            app.Work.Filter = (_, next) => app.Locks.RunAsync(name, _ => next());
+        app.Work.Middleware = (http, next) => middleware switch
+        {
+            "scope" => http.Locks.RunAndHoldAsync(name, _ => next()),
+            "scope before" => HoldFirstAsync(http, next),
+            _ => app.Locks.RunAsync(name, _ => next()),
+        };
+        app.Work.Run = (http, _) => endpoint switch
+        {
+            "scope" => http.Locks.HoldAsync(name),
+            "blocking" => Task.Run(() => app.Locks.Acquire(name).Dispose()),
+            _ => app.Locks.RunAsync(name, _ => Task.Delay(1)),
+        };
+        async Task HoldFirstAsync(HttpContext http, Func<Task> next)
+        {
+            await http.Locks.HoldAsync(name);
+            await next();
+        }
+
+        for (var i = 0; i < 5; i++)
+            Assert.Equal((200, "done"), await app.PostAsync($"{style}/order/1"));
+        await app.Host.StopAsync();
+        app.Locks.Dispose(); // delivers the pending log entries
+        Assert.Empty(app.Log.Named("ReentryOutlivesHolder"));
     }
 }

@@ -247,7 +247,7 @@ public sealed class ReentryTests : IDisposable
         async Task<ILockHandle> Helper() => await locks.AcquireAsync("k");
 
         await using (await Helper()) // without an activity, nothing tells this from another consumer
-            Assert.Equal("Lock 'k' is busy.", (await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short))).Message);
+            Assert.StartsWith("Lock 'k' is busy: this process holds it.", (await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short))).Message);
 
         using var request = new System.Diagnostics.Activity("request").Start();
         await using (var held = await Helper())
@@ -256,7 +256,7 @@ public sealed class ReentryTests : IDisposable
             Assert.Contains("async helper", busy.Message);
             Assert.DoesNotContain("Owner", busy.Message);
             using (new System.Diagnostics.Activity("a consumer in the same trace").Start())
-                Assert.Equal("Lock 'k' is busy.", (await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short))).Message);
+                Assert.StartsWith("Lock 'k' is busy: this process holds it.", (await Fails<LockBusyException>(() => locks.AcquireAsync("k", Short))).Message);
             Assert.True(await locks.CanEnter(new("k") { Owner = LockOwner.Parse(held.Owner.ToString()) }));
         }
     }

@@ -1,14 +1,21 @@
 // A filter of each framework holds a lock, and the code behind it acquires that lock again. Prints each outcome.
+// With the argument "observed", prometheus-net and OpenTelemetry watch the runtime meanwhile.
 using System.Threading.Channels;
 using Hangfire;
 using Hangfire.Server;
 using MassTransit;
 using MediatR;
 using Messages;
+using Microsoft.Extensions.Caching.Hybrid;
+using OpenTelemetry.Metrics;
 using Pawl;
 using Polly;
+using ZiggyCreatures.Caching.Fusion;
 
 Stock.Long = TimeSpan.FromSeconds(20);
+using var meters = args is ["observed"] ? OpenTelemetry.Sdk.CreateMeterProviderBuilder().AddRuntimeInstrumentation().Build() : null;
+if (args is ["observed"])
+    await Prometheus.Metrics.DefaultRegistry.CollectAndExportAsTextAsync(Stream.Null);
 using var locks = new LockProvider("memory://");
 var work = new Work(new(locks));
 var builder = Host.CreateEmptyApplicationBuilder(null);
@@ -27,6 +34,7 @@ builder.Services.AddSingleton(work).AddLogging()
         });
     })
     .Configure<MassTransitHostOptions>(options => options.WaitUntilStarted = true);
+builder.Services.AddHybridCache();
 using var host = builder.Build();
 await host.StartAsync();
 
@@ -42,7 +50,42 @@ await ReportAsync("Polly");
 await using (await locks.AcquireAsync(work.Stock.Name))
     Nito.AsyncEx.AsyncContext.Run(work.RunAsync);
 await ReportAsync("AsyncEx");
+
+// These libraries can stop waiting for their callback, so it re-enters only in the way that the error names.
+using var stop = new CancellationTokenSource();
+using var fusion = new FusionCache(new FusionCacheOptions());
+var hybrid = host.Services.GetRequiredService<HybridCache>();
+var hedging = new ResiliencePipelineBuilder<string>().AddHedging(new() { Delay = Stock.Long, ShouldHandle = _ => new(false) }).Build();
+await ReportFixAsync("HybridCache", nested => hybrid.GetOrCreateAsync($"{Guid.NewGuid()}", _ => new ValueTask<string>(nested()), cancellationToken: stop.Token));
+await ReportFixAsync("FusionCache", nested => fusion.GetOrSetAsync<string>($"{Guid.NewGuid()}", _ => nested(), token: stop.Token));
+await ReportFixAsync("Hedging", nested => hedging.ExecuteAsync(_ => new ValueTask<string>(nested()), stop.Token));
 await host.StopAsync();
+
+async Task ReportFixAsync(string library, Func<Func<Task<string>>, ValueTask<string>> call)
+{
+    await using var handle = await locks.AcquireAsync(library);
+    var error = await call(() => NestAsync(new(library), Stock.Short));
+    if (error.Contains("Owner = handle.Owner"))
+    {
+        Console.WriteLine($"{library}: with Owner, {await call(() => NestAsync(new(library) { Owner = handle.Owner }, Stock.Long))}");
+        return;
+    }
+    using (handle.Lend())
+        Console.WriteLine($"{library}: {(error.Contains("handle.Lend()") ? "with Lend" : error)}, {await call(() => NestAsync(new(library), Stock.Long))}");
+}
+
+async Task<string> NestAsync(LockRequest request, TimeSpan timeout)
+{
+    try
+    {
+        await using var nested = await locks.AcquireAsync(request, timeout);
+        return $"hold count {nested.HoldCount}";
+    }
+    catch (LockBusyException error)
+    {
+        return error.Message;
+    }
+}
 
 async Task ReportAsync(string framework) => Console.WriteLine($"{framework}: {await work.Outcomes.Reader.ReadAsync()}");
 

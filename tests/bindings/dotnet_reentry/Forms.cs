@@ -1,4 +1,7 @@
+using System.Collections.Concurrent;
+using System.IO.Pipes;
 using System.Runtime.CompilerServices;
+using System.Threading.Channels;
 using Pawl;
 
 /// <summary>The ways in which a holder can reach a second acquire of its lock, and what must happen in each.</summary>
@@ -31,6 +34,30 @@ static class Forms
             await Task.Delay(10);
             stock.Update();
         })),
+        ["blocking after an await, through a ValueTask"] = Holding(Twice(async stock => await new ValueTask(UpdateOnceResumedAsync(stock)))),
+        ["blocking after an await, through another awaiter"] = Holding(Twice(async stock => await new Wrapped(UpdateOnceResumedAsync(stock)))),
+        ["blocking after an await, in WhenAll"] = Holding(stock => Task.WhenAll(UpdateOnceResumedAsync(stock), UpdateOnceResumedAsync(stock))),
+        ["blocking after an await, in Task.Run"] = Holding(Twice(stock => Task.Run(() => UpdateOnceResumedAsync(stock)))),
+        ["blocking after an await, under sync over async"] = Holding(Twice(stock => Done(UpdateOnceResumedAsync(stock).Wait))),
+        ["blocking after an await, beside a busy task"] = Holding(async stock =>
+        {
+            var busy = Task.Run(() => Compute(until: () => stock.Updates == 2 || stock.HasEnded));
+            await Twice(UpdateOnceResumedAsync)(stock);
+            await busy;
+        }),
+        ["blocking before an await, in Task.Run"] = Holding(Twice(stock => Task.Run(async () =>
+        {
+            stock.Update();
+            await Task.Yield();
+        }))),
+        ["sync over async beside a busy task"] = Holding(async stock =>
+        {
+            var busy = Task.Run(() => Compute(until: () => stock.Updates == 2 || stock.HasEnded));
+            await Task.Delay(10);
+            stock.UpdateAsync().Wait();
+            stock.UpdateLaterAsync().Wait();
+            await busy;
+        }),
         ["sync over async"] = Holding(Twice(stock => Done(() => stock.UpdateLaterAsync().GetAwaiter().GetResult()))),
         ["sync over async in an awaited Task.Run"] = Holding(Twice(stock => Task.Run(() => stock.UpdateAsync().Wait()))),
         ["under RunAsync"] = stock => stock.Locks.RunAsync(stock.Name, _ => Twice(each => each.UpdateAsync())(stock)),
@@ -78,9 +105,27 @@ static class Forms
             Task.Run(stock.Update).Wait();
             Task.Run(stock.UpdateAsync).Wait();
         }),
-        ["blocking holder in an async method"] = async stock =>
+        ["blocking holder, blocking after an await"] = Blocking(stock =>
+        {
+            UpdateOnceResumedAsync(stock).Wait();
+            UpdateOnceResumedAsync(stock).Wait();
+        }),
+        ["blocking holder, blocking in a message loop"] = Blocking(stock => MessageLoop.Run(() => Twice(UpdateOnceResumedAsync)(stock))),
+        ["blocking holder, after callbacks of another flow"] = stock =>
+        {
+            var (cancel, complete) = (CallbacksOfThisFlow(() => { }), ContinuationOfThisFlow(() => { }));
+            return Blocking(_ =>
+            {
+                cancel();
+                stock.Update();
+                complete();
+                stock.UpdateAsync().Wait();
+            })(stock);
+        },
+        ["lent by a blocking holder that awaits"] = async stock =>
         {
             using var handle = stock.Locks.Acquire(stock.Name);
+            using var loan = handle.Lend();
             await stock.UpdateAsync();
             await stock.UpdateLaterAsync();
         },
@@ -132,14 +177,40 @@ static class Forms
         ["blocking holder, async call"] = Blocking(stock => WorkBeside(stock, stock.AttemptAsync())),
         ["blocking holder that has run a callback of another flow"] = stock =>
         {
-            using var source = new CancellationTokenSource();
-            source.Token.Register(() => { });
+            var cancel = CallbacksOfThisFlow(() => { });
             return Blocking(_ =>
             {
-                source.Cancel();
+                cancel();
                 WorkBeside(stock, Task.Run(stock.AttemptAsync));
             })(stock);
         },
+        ["blocking holder in Cancel"] = InCallback(CallbacksOfThisFlow),
+        ["blocking holder in SetResult"] = InCallback(ContinuationOfThisFlow),
+        ["blocking holder that awaits, async call"] = BlockingAcrossAwait(stock => stock.AttemptAsync()),
+        ["blocking holder that awaits, Task.Run"] = BlockingAcrossAwait(stock => Task.Run(stock.Attempt)),
+        ["blocking holder that awaits, blocking after an await"] = BlockingAcrossAwait(stock => OnceSuspendedAsync(stock, stock.Attempt)),
+        ["blocking holder that awaits, blocking on its thread"] = OnHoldersThread((stock, _) => stock.Attempt()),
+        ["blocking holder that awaits, sync over async on its thread"] = OnHoldersThread((stock, _) => stock.AttemptOverAsync()),
+        ["blocking holder that awaits, blocking on its thread after a callback"] = OnHoldersThread((stock, cancel) =>
+        {
+            cancel();
+            stock.Attempt();
+        }),
+        ["blocking holder that computes, blocking after an await"] = Blocking(stock =>
+        {
+            _ = OnceResumedAsync(stock.Attempt);
+            Compute(until: () => stock.Attempted.IsCompleted);
+        }),
+        ["blocking holder, sync over async in a timer"] = Blocking(stock =>
+        {
+            using var timer = new Timer(_ => stock.AttemptOverAsync(), null, 1, Timeout.Infinite);
+            WorkBeside(stock, Task.CompletedTask);
+        }),
+        ["blocking before an await, in Task.Run without await"] = Holding(stock => Done(() => WorkBeside(stock, Task.Run(async () =>
+        {
+            stock.Attempt();
+            await Task.Yield();
+        })))),
         ["blocking holder, Task.Run"] = Blocking(stock => WorkBeside(stock, Task.Run(stock.Attempt))),
         ["blocking holder, sync over async in Task.Run"] = Blocking(stock => WorkBeside(stock, Task.Run(stock.AttemptOverAsync))),
     };
@@ -149,7 +220,40 @@ static class Forms
     {
         ["blocking in an async call without await"] = Starting(stock => OnceSuspendedAsync(stock, stock.Attempt)),
         ["sync over async in an async call without await"] = Starting(stock => OnceSuspendedAsync(stock, stock.AttemptOverAsync)),
+        ["blocking while the holder awaits a semaphore"] = Awaiting(async attempted =>
+        {
+            using var semaphore = new SemaphoreSlim(0);
+            _ = attempted.ContinueWith(_ => semaphore.Release());
+            await semaphore.WaitAsync(Stock.Long);
+        }),
+        ["blocking while the holder awaits a stream"] = Awaiting(async attempted =>
+        {
+            var writer = new AnonymousPipeServerStream(PipeDirection.Out);
+            using var reader = new StreamReader(new AnonymousPipeClientStream(PipeDirection.In, writer.ClientSafePipeHandle));
+            _ = attempted.ContinueWith(_ => writer.SafePipeHandle.Dispose());
+            await reader.ReadToEndAsync();
+        }),
+        ["blocking while the holder awaits a channel"] = Awaiting(async attempted =>
+        {
+            var channel = Channel.CreateUnbounded<int>();
+            _ = attempted.ContinueWith(_ => channel.Writer.Complete());
+            await foreach (var _ in channel.Reader.ReadAllAsync()) { }
+        }),
+        ["blocking while the holder yields"] = Awaiting(async attempted =>
+        {
+            while (!attempted.IsCompleted)
+                await Task.Yield();
+        }),
+        ["blocking while the holder computes"] = Awaiting(attempted => Done(() => Compute(until: () => attempted.IsCompleted))),
+        ["blocking while the holder awaits a task that computes"] = Awaiting(attempted => Task.Run(() => Compute(until: () => attempted.IsCompleted))),
+        ["sync over async in a timer while the holder computes"] = Holding(stock =>
+        {
+            using var timer = new Timer(_ => stock.AttemptOverAsync(), null, 1, Timeout.Infinite);
+            return Done(() => Compute(until: () => stock.Attempted.IsCompleted));
+        }),
     };
+
+    private static readonly ExecutionContext EmptyContext = CaptureEmptyContext();
 
     public static IEnumerable<string> Names => [.. Nested.Keys, .. Beside.Keys, .. BlockedBeside.Keys];
 
@@ -164,6 +268,10 @@ static class Forms
         catch (Exception error)
         {
             return error.GetBaseException().Message;
+        }
+        finally
+        {
+            stock.HasEnded = true;
         }
         if (Nested.ContainsKey(name))
             return stock is { Updates: 2, HasOverlapped: false } ? null : $"{stock.Updates} updates, overlap: {stock.HasOverlapped}";
@@ -195,6 +303,75 @@ static class Forms
         return stock.AwaitAttemptAsync();
     });
 
+    /// <summary>The holder starts a task whose blocking acquire follows an await, and then does something else.</summary>
+    private static Func<Stock, Task> Awaiting(Func<Task, Task> work) => Holding(stock =>
+    {
+        _ = OnceResumedAsync(stock.Attempt);
+        return work(stock.Attempted);
+    });
+
+    private static Func<Stock, Task> BlockingAcrossAwait(Func<Stock, Task> start) => async stock =>
+    {
+        using var handle = stock.Locks.Acquire(stock.Name);
+        _ = start(stock);
+        await stock.AwaitAttemptAsync();
+    };
+
+    /// <summary>The holder's thread runs a callback of another flow for as long as a task attempts the acquire.</summary>
+    private static Func<Stock, Task> InCallback(Func<Action, Action> register) => stock =>
+    {
+        var runCallback = register(() => WorkBeside(stock, Task.CompletedTask));
+        return Blocking(_ =>
+        {
+            Task.Run(stock.AttemptAsync);
+            runCallback();
+        })(stock);
+    };
+
+    /// <summary>The holder leaves its thread at an await, and the same thread then resumes one of the holder's tasks.</summary>
+    private static Func<Stock, Task> OnHoldersThread(Action<Stock, Action> attempt) => stock =>
+    {
+        var (cancel, resume) = (CallbacksOfThisFlow(() => { }), new TaskCompletionSource());
+        async Task AttemptLaterAsync()
+        {
+            await resume.Task;
+            attempt(stock, cancel);
+        }
+
+        var holder = BlockingAcrossAwait(_ => AttemptLaterAsync())(stock);
+        resume.SetResult();
+        return holder;
+    };
+
+    /// <summary>Returns an action that runs the callback twice, in the flow of this method's caller.</summary>
+    private static Action CallbacksOfThisFlow(Action callback)
+    {
+        var source = new CancellationTokenSource();
+        source.Token.Register(callback);
+        source.Token.Register(callback);
+        return source.Cancel;
+    }
+
+    private static Action ContinuationOfThisFlow(Action callback)
+    {
+        var source = new TaskCompletionSource();
+        source.Task.ContinueWith(_ => callback(), TaskContinuationOptions.ExecuteSynchronously);
+        return source.SetResult;
+    }
+
+    private static ExecutionContext CaptureEmptyContext()
+    {
+        var captured = new TaskCompletionSource<ExecutionContext>();
+        new Thread(() => captured.SetResult(ExecutionContext.Capture()!)).UnsafeStart();
+        return captured.Task.Result;
+    }
+
+    private static void Compute(Func<bool> until)
+    {
+        while (!until())
+            Thread.Yield();
+    }
+
     private static Func<Stock, Task> Twice(Func<Stock, Task> step) => async stock =>
     {
         await step(stock);
@@ -222,6 +399,14 @@ static class Forms
         action();
     }
 
+    private static async Task OnceResumedAsync(Action action)
+    {
+        await Task.Yield();
+        action();
+    }
+
+    private static Task UpdateOnceResumedAsync(Stock stock) => OnceResumedAsync(stock.Update);
+
     private static async Task UpdateAfterAsync(Stock stock, Task first)
     {
         await first;
@@ -246,5 +431,35 @@ static class Forms
             await stock.UpdateAsync();
             yield return i;
         }
+    }
+
+    /// <summary>An awaiter that a library has written.</summary>
+    private readonly struct Wrapped(Task task) : INotifyCompletion
+    {
+        public bool IsCompleted => task.IsCompleted;
+
+        public Wrapped GetAwaiter() => this;
+        public void GetResult() => task.GetAwaiter().GetResult();
+        public void OnCompleted(Action continuation) => task.GetAwaiter().OnCompleted(continuation);
+    }
+
+    /// <summary>Runs async code on the calling thread, as Hangfire and Nito.AsyncEx do.</summary>
+    private sealed class MessageLoop : SynchronizationContext
+    {
+        private readonly BlockingCollection<Action> queue = [];
+
+        public static void Run(Func<Task> work)
+        {
+            var (loop, outer) = (new MessageLoop(), Current);
+            SetSynchronizationContext(loop);
+            var task = work();
+            task.ContinueWith(_ => loop.queue.CompleteAdding(), TaskScheduler.Default);
+            foreach (var message in loop.queue.GetConsumingEnumerable())
+                ExecutionContext.Run(EmptyContext, _ => message(), null);
+            SetSynchronizationContext(outer);
+            task.GetAwaiter().GetResult();
+        }
+
+        public override void Post(SendOrPostCallback callback, object? state) => queue.Add(() => callback(state));
     }
 }

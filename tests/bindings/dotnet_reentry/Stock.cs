@@ -14,6 +14,7 @@ sealed class Stock(ILockProvider locks)
     public string Name { get; } = Guid.NewGuid().ToString();
     public int Updates => updates;
     public bool HasOverlapped { get; private set; }
+    public bool HasEnded { get; set; }
 
     /// <summary>The error of the one acquire that must be refused.</summary>
     public LockBusyException? Refusal { get; private set; }

@@ -69,7 +69,12 @@ internal static partial class Log
         + " and no other instance can lead")]
     public static partial void FailedLeaderKeepsLock(this ILogger logger, string service, string lockName);
 
-    [LoggerMessage(16, LogLevel.Error, "pawl cannot see which task awaits which on .NET {Version}, so nested calls wait for"
-        + " their own lock instead of re-entering it. Upgrade pawl, or put them inside 'using (handle.Lend())'. This is logged only once")]
-    public static partial void RuntimeNotSupported(this ILogger logger, Version version);
+    [LoggerMessage(16, LogLevel.Error, "pawl does not support .NET {Version}, which lacks {Members}. Nested calls can time"
+        + " out or overlap, and a lock can end before its TransactionScope. Upgrade pawl")]
+    public static partial void RuntimeNotSupported(this ILogger logger, Version version, string members);
+
+    [LoggerMessage(17, LogLevel.Warning, "A nested acquire of lock {LockName} cannot re-enter it: the holder waits for that"
+        + " call with WaitAsync or WhenAny, and so can resume while it runs. Put the wait inside 'using (handle.Lend())'."
+        + " This is logged only once")]
+    public static partial void ReentryNeedsLoan(this ILogger logger, string lockName);
 }

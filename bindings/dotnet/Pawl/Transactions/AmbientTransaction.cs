@@ -1,4 +1,3 @@
-using System.Reflection;
 using System.Transactions;
 
 namespace Pawl;
@@ -15,22 +14,10 @@ internal static class AmbientTransaction
         }
         catch (InvalidOperationException)
         {
-            return FindAfterComplete();
+            // The property throws between a scope's Complete and its Dispose, although only Dispose commits. A nested
+            // scope would show the transaction. But if a background task opened one while the outer scope commits, that
+            // commit would fail.
+            return RuntimeInternals.FindTransaction();
         }
-    }
-
-    /// <summary>
-    /// Calls the lookup behind <c>Transaction.Current</c>. The property throws between a scope's <c>Complete</c> and its
-    /// <c>Dispose</c>, although only <c>Dispose</c> commits.
-    /// </summary>
-    /// <remarks>
-    /// A nested scope would show the transaction without reflection. But if a background task opened one while the outer
-    /// scope commits, that commit would fail.
-    /// </remarks>
-    private static Transaction? FindAfterComplete()
-    {
-        var arguments = new object?[4]; // the default lookup, and the outputs: the transaction, its scope and its context
-        typeof(Transaction).GetMethod("GetCurrentTransactionAndScope", BindingFlags.NonPublic | BindingFlags.Static)?.Invoke(null, arguments);
-        return arguments[1] as Transaction;
     }
 }

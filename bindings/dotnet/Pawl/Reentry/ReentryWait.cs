@@ -13,6 +13,9 @@ internal enum Admission
 
     /// <summary>The timeout ended while the holder may have been working.</summary>
     NotAwaited,
+
+    /// <summary>The timeout ended after the caller of a blocking acquire had left its thread, as at an await.</summary>
+    HolderLeftThread,
 }
 
 /// <summary>
@@ -34,8 +37,6 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
     private const ConfigureAwaitOptions Quietly = ConfigureAwaitOptions.ForceYielding | ConfigureAwaitOptions.SuppressThrowing;
 
     private readonly long start = Stopwatch.GetTimestamp();
-    private readonly Thread callingThread = Thread.CurrentThread;
-    private readonly Task? callingTask = AwaitChain.RunningTask;
 
     // The frame whose holder must be waiting. Null stands for the HTTP request that keeps the lock.
     private ReentryFrame? working;
@@ -43,15 +44,21 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
     private volatile TaskCompletionSource? wakeUp;
     private AwaitChain.Fork[] forks = [];
     private SiblingWait? siblingWait;
-    private CallStack? stack;
-    private bool hasSeenHolderIdle;
+    private BlockedThreadGuess? guess;
 
     /// <summary>What is left of the timeout.</summary>
     public TimeSpan Remaining => RemainingOf(timeout);
 
+    /// <summary>The thread that a blocking acquire waits on.</summary>
+    public Thread? BlockedThread { get; } = blocking ? Thread.CurrentThread : null;
+
     private TimeSpan RemainingForProof => RemainingOf(timeout > ShortestWait ? timeout : ShortestWait);
 
     private object? Holder => working is null ? frame.LockSet?.Holder : working.Holder;
+
+    // A thread that has left the holder's flow can be running a task that shares only the holder's request.
+    private bool IsCalledByBlockingHolder =>
+        Holder is BlockingHolder { IsCalling: true } && (working is null || AsyncFlow.Frames.Contains(working));
 
     private bool IsOver => frame.Handle is not { IsLost: false };
 
@@ -65,12 +72,9 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
         working = frame.FindWorkingFrame();
         var needsProof = !frame.IsReadOnly && !(working is null && throughScope);
         // Work under one lock of a scope may use the scope's other locks.
-        working ??= ReentryFrame.OfFlow().FirstOrDefault(other => !other.IsKept && other.LockSet == frame.LockSet);
-        if (needsProof)
-            frame.Handle?.Provider.ReportUnreadableRuntime();
-        // An async acquire can see its callers only now. IsAwaited needs them only in a task of a blocking holder.
-        if (!blocking && callingTask is not null && Holder is Thread thread && thread != callingThread)
-            stack = new();
+        working ??= AsyncFlow.Frames.FirstOrDefault(other => !other.IsKept && other.LockSet == frame.LockSet);
+        needsProof &= !(blocking && IsCalledByBlockingHolder);
+        guess = needsProof ? new(working, Holder, blocking) : null;
         var wait = WaitAsync(needsProof);
         ownTask = wait;
         return wait;
@@ -86,7 +90,7 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
             var hasProof = !needsProof
                 || (await UntilAsync(IsAwaited).ConfigureAwait(false) && await UntilSiblingsWaitAsync().ConfigureAwait(false));
             if (!hasProof && !IsOver && !IsLent)
-                return frame.IsReentered ? Admission.BehindParallelTask : Admission.NotAwaited;
+                return ExplainTimeout();
             var hasEntered = blocking ? frame.ReentrySemaphore.Wait(Remaining, cancellationToken)
                 : await frame.ReentrySemaphore.WaitAsync(Remaining, cancellationToken).ConfigureAwait(false);
             if (!hasEntered)
@@ -101,44 +105,52 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
     private bool IsAwaited()
     {
         var holder = Holder;
-        // A later poll can run on the thread of a blocking acquire only if the holder has left that thread.
-        var isOnHoldersThread = holder == Thread.CurrentThread && (blocking || ownTask is not null);
-        if (isOnHoldersThread || working is { HasUnknownHolder: true })
-            return true;
-        var route = (blocking ? callingTask : ownTask) is { } task ? AwaitChain.Follow(task, holder) : null;
-        // If the delegate that called AcquireAsync has not returned, it is the one that blocks on the result.
-        if (!blocking && route is { ReachesHolder: false } && holder != callingThread && callingTask is { IsCompleted: false })
-        {
-            if (AwaitChain.Follow(callingTask, holder) is { } rest)
-                route = rest with { Forks = [.. rest.Forks, .. route.Forks] };
-            else if (holder is Thread && callingTask is { IsCompleted: false } && stack?.IsInInlinedTask != true)
-                return false;
-        }
+        var route = blocking ? null : AwaitChain.Follow(ownTask, holder);
         forks = route?.Forks ?? [];
         if (route is { ReachesHolder: true })
             return true;
-        var hasUnknownWaiter = route is not null || (blocking && (stack ??= new()).HidesWaiter);
-        return hasUnknownWaiter && MayBeCalledBy(holder);
+        if (blocking || route is not null)
+            return IsBlockedThreadAwaited(guess!, holder);
+        if (Stopwatch.GetElapsedTime(start) >= ShortestWait && AwaitChain.IsObservedBy(ownTask, holder))
+            frame.Handle?.Provider.ReportUnseenWait(frame.Handle.Request);
+        return false;
+    }
+
+    /// <summary>Returns whether the holder waits for the thread that is blocked until this acquire ends.</summary>
+    private bool IsBlockedThreadAwaited(BlockedThreadGuess caller, object? holder)
+    {
+        // On a blocking holder's thread, the running task has usually called the holder, so its waiters prove nothing.
+        if (!caller.IsCallerBlocked || (holder as BlockingHolder)?.Thread == caller.CallingThread)
+            return caller.MayWorkFor(holder, hasUnknownWaiter: true, frame.Waiters);
+        var route = AwaitChain.Follow(caller.CallingTask, holder);
+        forks = [.. route?.Forks ?? [], .. forks];
+        // A resumed method does not wait for its siblings of a WhenAll: many of them would block all threads of the
+        // pool.
+        AwaitChain.Route?[] resumed = [.. caller.ResumedTasks.Select(task => AwaitChain.Follow(task, holder))];
+        if (route is { ReachesHolder: true } || (blocking && resumed.Any(each => each is { ReachesHolder: true })))
+            return true;
+        var hasUnknownWaiter = route is not null || resumed.Any(each => each is not null);
+        return caller.MayWorkFor(holder, hasUnknownWaiter, frame.Waiters);
+    }
+
+    private Admission ExplainTimeout()
+    {
+        if (frame.IsReentered)
+            return Admission.BehindParallelTask;
+        var hasLeftThread = working?.Holder is BlockingHolder { Thread: var thread }
+            && (thread == Thread.CurrentThread || !AsyncFlow.ThreadsOf(working).Contains(thread));
+        return hasLeftThread ? Admission.HolderLeftThread : Admission.NotAwaited;
     }
 
     /// <summary>
-    /// Decides for a blocked thread whose callers pawl cannot identify. A nested call must not deadlock, so the thread
-    /// counts as the holder's, unless the holder has been seen to wait for something else.
+    /// Waits until the other tasks of each <c>Task.WhenAll</c> on the way to the holder are not running.
     /// </summary>
-    private bool MayBeCalledBy(object? holder)
-    {
-        var (isIdle, running) = AwaitChain.FindAwaitedBy(holder);
-        hasSeenHolderIdle |= isIdle;
-        return !hasSeenHolderIdle || (running is not null && stack?.Contains(running) == true);
-    }
-
-    /// <summary>Waits until the other tasks of each <c>Task.WhenAll</c> on the way to the holder are not running.</summary>
     private async ValueTask<bool> UntilSiblingsWaitAsync()
     {
         if (forks is [])
             return true;
         var (waiters, polls) = (frame.Waiters, false);
-        var wait = siblingWait = new(blocking ? callingTask! : ownTask!, forks);
+        var wait = siblingWait = new(blocking ? guess!.CallingTask! : ownTask!, forks);
         if (wait.Begin())
             waiters.WakeAll();
         try
@@ -150,7 +162,8 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
                 if (RemainingForProof == TimeSpan.Zero)
                     return false;
             }
-            // Keep waiting while a sibling has re-entered this frame: it may be counted because it waits for another lock.
+            // Keep waiting while a sibling has re-entered this frame: it may be counted because it waits for another
+            // lock.
             if (!await UntilAsync(() => !frame.IsReentered && wait.TryProceed(), waiters).ConfigureAwait(false))
                 return false;
             waiters.RunningSibling = forks[^1].Branch as Task;
@@ -164,7 +177,9 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
         }
     }
 
-    /// <summary>Polls the condition. Returns false at the timeout, and once the lock is lent, released or lost.</summary>
+    /// <summary>
+    /// Polls the condition. Returns false at the timeout, and once the lock is lent, released or lost.
+    /// </summary>
     /// <param name="condition">Whether the wait is over.</param>
     /// <param name="siblings">In a wait for siblings, the waiters that know which of them is running.</param>
     private async ValueTask<bool> UntilAsync(Func<bool> condition, ReentryWaiters? siblings = null)

@@ -26,6 +26,13 @@ internal sealed class ReentryWaiters
             polling.Remove(node);
     }
 
+    /// <summary>Returns whether the thread is polling in a blocking acquire.</summary>
+    public bool Blocks(Thread thread)
+    {
+        lock (polling)
+            return polling.Any(wait => wait.BlockedThread == thread);
+    }
+
     public void WakeOldest()
     {
         lock (polling)

@@ -4,16 +4,7 @@ namespace Pawl;
 /// One level of nesting in a held lock. The first acquire creates the root frame, and each re-entry creates a child of
 /// the frame that it re-enters. The frames decide which code may re-enter the lock.
 /// </summary>
-/// <remarks>
-/// <para>
-/// An async flow is a method and everything that it calls or starts, as seen by an <c>AsyncLocal</c>. Each flow has a
-/// chain of its frames, innermost first. An acquire that finds its lock name in the chain re-enters the lock.
-/// </para>
-/// <para>
-/// A child task inherits the chain too, and would run beside the holder. So an acquire re-enters only while the holder
-/// is calling it or waiting for it: see <see cref="ReentryWait"/>. A frame admits one re-entry at a time.
-/// </para>
-/// </remarks>
+/// <remarks>A frame admits one re-entry at a time. See <see cref="Reentry"/> for the rule.</remarks>
 internal sealed class ReentryFrame
 {
     /// <summary>
@@ -21,8 +12,6 @@ internal sealed class ReentryFrame
     /// used, because an acquire with a timeout of zero never re-enters.
     /// </summary>
     public static readonly TimeSpan ShortestReentrantTimeout = TimeSpan.FromMilliseconds(1);
-
-    private static readonly AsyncLocal<Link?> Innermost = new(OnFlowChanged);
 
     // The frame of the outermost acquire. All frames with the same root have the same lock owner.
     private readonly ReentryFrame root;
@@ -37,11 +26,13 @@ internal sealed class ReentryFrame
     // Null once the frame has ended.
     private volatile LockHandle? handle;
 
+    // The re-entry that holds this frame's semaphore. Always null in a reader's frame.
+    private volatile ReentryFrame? child;
+
     private SemaphoreSlim? semaphore;
     private ReentryWaiters? waiters;
     private volatile LockSet? lockSet;
     private volatile object? holder;
-    private volatile bool hasLeftThread;
     private int loans;
 
     public ReentryFrame(LockHandle handle, ReentryFrame? parent)
@@ -49,34 +40,34 @@ internal sealed class ReentryFrame
         (this.handle, this.parent) = (handle, parent);
         (root, inheritedLockSet) = (parent?.root ?? this, parent?.LockSet);
         shared = handle.Request.Shared;
+        if (!IsReadOnly)
+            parent?.child = this;
     }
 
     /// <summary>The handle whose lock a nested acquire re-enters, or null if the frame has ended.</summary>
     public LockHandle? Handle => handle;
 
     /// <summary>
-    /// Who works under this frame: a task, the continuation with which a method awaited the acquire, or the thread of a
-    /// blocking acquire.
+    /// Who works under this frame: a task, the continuation with which a method awaited the acquire, or a
+    /// <see cref="BlockingHolder"/>.
     /// </summary>
     public object? Holder
     {
         get => holder;
-        set => (hasLeftThread, holder) = (false, value);
+        set => holder = value;
     }
-
-    /// <summary>
-    /// True if the holder is an async method that made a blocking acquire, and has left its thread. pawl cannot identify
-    /// that method. So that its nested calls do not deadlock, every task that it has started may re-enter.
-    /// </summary>
-    public bool HasUnknownHolder => hasLeftThread && holder is Thread;
 
     /// <summary>True if a request or scope keeps this frame, so that no method works directly under it.</summary>
     public bool IsKept { get; set; }
 
-    /// <summary>True while tasks may re-enter this frame although pawl cannot see that the holder waits for them.</summary>
+    /// <summary>
+    /// True while tasks may re-enter this frame although pawl cannot see that the holder waits for them.
+    /// </summary>
     public bool IsLent => Volatile.Read(ref loans) > 0;
 
-    /// <summary>The transaction of the last task that borrowed this frame. Other borrowers wait until it has ended.</summary>
+    /// <summary>
+    /// The transaction of the last task that borrowed this frame. Other borrowers wait until it has ended.
+    /// </summary>
     public TransactionLocks? BorrowersTransaction { get; set; }
 
     /// <summary>True while a re-entry holds the semaphore of this exclusive frame.</summary>
@@ -124,25 +115,15 @@ internal sealed class ReentryFrame
     /// True while a re-entry into this exclusive frame is still running. It is used to warn about a task that outlives
     /// the holder.
     /// </summary>
-    /// <remarks>
-    /// A re-entry that the caller's own request or scope keeps until its end is not such a task, and does not count.
-    /// </remarks>
-    public bool HasReentry => IsReentered
-        && !LockSet.CurrentFrames.Any(frame => frame.handle is not null && frame.IsInside(this));
-
-    /// <summary>Returns the frames of the caller's async flow that have not ended, innermost first.</summary>
-    public static IEnumerable<ReentryFrame> OfFlow()
-    {
-        for (var link = SkipEnded(Innermost.Value); link is not null; link = link.Outer = SkipEnded(link.Outer))
-            yield return link.Frame;
-    }
+    /// <remarks>A re-entry that a request or scope only keeps is not running, but one inside it can be.</remarks>
+    public bool HasReentry => child is { handle: not null, IsKept: false } or { HasReentry: true };
 
     /// <summary>
     /// Returns the frames of the locks that the caller's async flow, scope or request holds, whether or not the caller
     /// may re-enter them.
     /// </summary>
     public static IEnumerable<ReentryFrame> OfCaller() =>
-        OfFlow().Concat(LockSet.Current?.LocksWithRequest.Select(held => held.Frame).OfType<ReentryFrame>() ?? []);
+        AsyncFlow.Frames.Concat(LockSet.Current?.LocksWithRequest.Select(held => held.Frame).OfType<ReentryFrame>() ?? []);
 
     /// <summary>
     /// Returns the frame that an acquire should re-enter, or null if the caller's async flow and scope have no lock
@@ -150,10 +131,10 @@ internal sealed class ReentryFrame
     /// </summary>
     public static ReentryFrame? Find(LockProvider provider, LockRequest request)
     {
-        for (var link = SkipEnded(Innermost.Value); link is not null; link = link.Outer = SkipEnded(link.Outer))
+        foreach (var frame in AsyncFlow.Frames)
         {
-            if (link.Frame.CanBeReenteredBy(provider, request))
-                return link.Frame.FindInnermost();
+            if (frame.CanBeReenteredBy(provider, request))
+                return frame.FindInnermost();
         }
         foreach (var frame in LockSet.CurrentFrames)
         {
@@ -174,7 +155,7 @@ internal sealed class ReentryFrame
     {
         // Match frames by their root, not by lock name. The caller may have re-entered a multi-key lock for another of
         // its names, and then already holds the semaphore of the outer frame.
-        var innermost = OfFlow().FirstOrDefault(IsUsable);
+        var innermost = AsyncFlow.Frames.FirstOrDefault(IsUsable);
 
         // Prefer a deeper frame that the caller's request or scope keeps. Such a frame holds its parent's semaphore
         // until the scope ends, so a caller that waited on the parent would wait for its own request.
@@ -258,8 +239,8 @@ internal sealed class ReentryFrame
     /// <param name="holder">See <see cref="Holder"/>. Null stands for the calling thread.</param>
     public void JoinFlow(object? holder = null)
     {
-        Holder = holder ?? Thread.CurrentThread;
-        Innermost.Value = new(this, SkipEnded(Innermost.Value));
+        Holder = holder ?? new BlockingHolder();
+        AsyncFlow.Add(this);
     }
 
     /// <summary>
@@ -280,38 +261,11 @@ internal sealed class ReentryFrame
         void ReleaseSemaphores()
         {
             ReentrySemaphore.Release();
+            parent.child = null;
             parent.ReentrySemaphore.Release();
             // A holder that awaits its tasks one by one usually does so in the order in which it started them.
             parent.waiters?.WakeOldest();
         }
-    }
-
-    /// <summary>
-    /// Tracks whether the thread of a blocking acquire is in the holder's flow. It leaves at an await, but also for a
-    /// moment while it runs another flow's callback, as in <c>CancellationTokenSource.Cancel</c>.
-    /// </summary>
-    private static void OnFlowChanged(AsyncLocalValueChangedArgs<Link?> change)
-    {
-        if (!change.ThreadContextChanged)
-            return;
-        Mark(change.CurrentValue, hasLeft: false);
-        Mark(change.PreviousValue, hasLeft: true);
-
-        static void Mark(Link? link, bool hasLeft)
-        {
-            for (; link is { ReachesThread: true }; link = link.Outer)
-            {
-                if (link.Frame.holder == Thread.CurrentThread)
-                    link.Frame.hasLeftThread = hasLeft && !OfFlow().Contains(link.Frame);
-            }
-        }
-    }
-
-    private static Link? SkipEnded(Link? link)
-    {
-        while (link is { Frame.handle: null })
-            link = link.Outer;
-        return link;
     }
 
     private bool IsInside(ReentryFrame other) => parent is not null && (parent == other || parent.IsInside(other));
@@ -319,17 +273,4 @@ internal sealed class ReentryFrame
     private bool CanBeReenteredBy(LockProvider provider, LockRequest request) =>
         handle is { Request.Reentrant: true } held && held.Provider == provider
         && HasNameOf(request) && CallerMayReenter;
-
-    /// <summary>
-    /// A node in an async flow's chain of frames. It is separate from the frame because one frame can be in several
-    /// chains, such as those of an async decorator of the provider and of its caller.
-    /// </summary>
-    private sealed class Link(ReentryFrame frame, Link? outer)
-    {
-        public ReentryFrame Frame => frame;
-        public Link? Outer { get; set; } = outer;
-
-        /// <summary>False if no thread holds this frame or an outer one, so that a deep chain need not be searched.</summary>
-        public bool ReachesThread { get; } = frame.holder is Thread || outer is { ReachesThread: true };
-    }
 }

@@ -15,8 +15,8 @@ internal sealed class SiblingWait(Task task, AwaitChain.Fork[] forks)
     // Also guards the fields of all groups.
     private static readonly ConditionalWeakTable<object, Group> Groups = [];
 
-    private readonly Group outermost = Groups.GetValue(forks[0].WhenAll, _ => new());
-    private readonly ReentryFrame[] heldFrames = [.. ReentryFrame.OfFlow()];
+    private readonly Group outermost = Groups.GetOrAdd(forks[0].WhenAll, _ => new());
+    private readonly ReentryFrame[] heldFrames = [.. AsyncFlow.Frames];
     private int failures;
 
     /// <summary>When one of the siblings last began to wait, or re-entered.</summary>
@@ -70,9 +70,11 @@ internal sealed class SiblingWait(Task task, AwaitChain.Fork[] forks)
 
     /// <summary>Returns whether each unfinished task is in an acquire that waits here.</summary>
     private static bool AreAllWaiting(object whenAll) => Groups.TryGetValue(whenAll, out var group)
-        && group.WaitsByBranch.Count == AwaitChain.CountUnfinished(whenAll) && group.InnerWhenAlls.All(AreAllWaiting);
+        && group.WaitsByBranch.Count == RuntimeInternals.CountUnfinished(whenAll) && group.InnerWhenAlls.All(AreAllWaiting);
 
-    /// <summary>Also accepts a task that awaits such an acquire of a sibling, or waits for that sibling's other lock.</summary>
+    /// <summary>
+    /// Also accepts a task that awaits such an acquire of a sibling, or waits for that sibling's other lock.
+    /// </summary>
     private bool AreAllBlocked()
     {
         LockHandle[] queued = [.. LockHandle.WaitingAsNewOwner()];
@@ -84,7 +86,7 @@ internal sealed class SiblingWait(Task task, AwaitChain.Fork[] forks)
         Group? outer = null;
         foreach (var (whenAll, branch) in forks)
         {
-            var group = Groups.GetValue(whenAll, _ => new());
+            var group = Groups.GetOrAdd(whenAll, _ => new());
             if ((group.WaitsByBranch[branch] = group.WaitsByBranch.GetValueOrDefault(branch) + change) == 0)
                 group.WaitsByBranch.Remove(branch);
             if (group.WaitsByBranch.Count == 0)

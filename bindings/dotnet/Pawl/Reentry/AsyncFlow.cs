@@ -1,0 +1,93 @@
+using System.Collections.Immutable;
+
+namespace Pawl;
+
+/// <summary>
+/// A method and everything that it calls or starts, as seen by an <c>AsyncLocal</c>. This class knows the frames of the
+/// caller's flow, and the threads that are running each flow.
+/// </summary>
+internal static class AsyncFlow
+{
+    private static readonly AsyncLocal<Link?> Innermost = new(OnChanged);
+
+    // Each thread that has run a flow with a frame.
+    private static ImmutableArray<Worker> workers = [];
+
+    [ThreadStatic]
+    private static Worker? currentWorker;
+
+    /// <summary>The frames of the caller's flow that have not ended, innermost first.</summary>
+    public static IEnumerable<ReentryFrame> Frames => SkipEnded(Innermost.Value) is { } link ? FramesFrom(link) : [];
+
+    /// <summary>Adds the frame to the caller's flow, until the enclosing async method returns.</summary>
+    public static void Add(ReentryFrame frame) => Innermost.Value = new(frame, SkipEnded(Innermost.Value));
+
+    /// <summary>Returns the threads, including blocked ones, that are now in a flow that has the frame.</summary>
+    public static IEnumerable<Thread> ThreadsOf(ReentryFrame frame) =>
+        workers.Where(worker => Contains(worker.Flow, frame)).Select(worker => worker.Thread);
+
+    // Runs each time a thread enters or leaves a flow with a frame, so the usual case must take constant time.
+    private static void OnChanged(AsyncLocalValueChangedArgs<Link?> change)
+    {
+        (currentWorker ??= AddWorker()).Flow = change.CurrentValue;
+        if (!change.ThreadContextChanged)
+            return;
+        CallStack? stack = null;
+        for (var link = change.CurrentValue; link is { HasBlockingHolder: true }; link = link.Outer)
+        {
+            if (link.Frame.Holder is not BlockingHolder holder || holder.Thread != Thread.CurrentThread)
+                continue;
+            if (Contains(change.PreviousValue, link.Frame))
+                return; // the thread has not left this frame, nor any outer one
+            holder.OnThreadCameBack(stack ??= new());
+        }
+    }
+
+    private static Worker AddWorker()
+    {
+        var worker = new Worker();
+        ImmutableInterlocked.Update(ref workers, all => all.RemoveAll(each => !each.Thread.IsAlive).Add(worker));
+        return worker;
+    }
+
+    private static bool Contains(Link? link, ReentryFrame frame)
+    {
+        while (link is not null && link.Frame != frame)
+            link = link.Outer;
+        return link is not null;
+    }
+
+    private static IEnumerable<ReentryFrame> FramesFrom(Link first)
+    {
+        for (var link = first; link is not null; link = link.Outer = SkipEnded(link.Outer))
+            yield return link.Frame;
+    }
+
+    private static Link? SkipEnded(Link? link)
+    {
+        while (link is { Frame.Handle: null })
+            link = link.Outer;
+        return link;
+    }
+
+    /// <summary>
+    /// A node in a flow's chain of frames. It is separate from the frame because one frame can be in several chains,
+    /// such as those of an async decorator of the provider and of its caller.
+    /// </summary>
+    private sealed class Link(ReentryFrame frame, Link? outer)
+    {
+        public ReentryFrame Frame => frame;
+        public Link? Outer { get; set; } = outer;
+
+        /// <summary>
+        /// False if no thread holds this frame or an outer one, so that a deep chain need not be searched.
+        /// </summary>
+        public bool HasBlockingHolder { get; } = frame.Holder is BlockingHolder || outer is { HasBlockingHolder: true };
+    }
+
+    private sealed class Worker
+    {
+        public readonly Thread Thread = Thread.CurrentThread;
+        public volatile Link? Flow;
+    }
+}
