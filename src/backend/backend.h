@@ -136,6 +136,9 @@ struct pawli_hold {
      * changed, the next renewal writes it to the store. The stored number is only for display, so
      * no decision of a backend may depend on it. */
     int count;
+    /* Set by the backend before it reports a loss, if the store keeps the lock busy until this hold
+     * is released. The holder may still be working, so the release waits for the application. */
+    bool blocks_after_loss;
     struct pawli_list link; /* in pawli_renewal.holds; managed by the caller of the backend */
 };
 

@@ -313,7 +313,8 @@ static void handle_loss(const struct pawli_part *part, int reason)
     if (reason == PAWL_ELOST_REVOKED)
         return;
     FOR_EACH (struct pawli_part, member, &lease->parts, lease_link)
-        pawli_part_release_hold(member->stored, reason);
+        if (!member->stored->hold.blocks_after_loss)
+            pawli_part_release_hold(member->stored, reason);
 }
 
 /* Copies the state machine's values into the lease's atomic members, where pawl_lock_check() reads

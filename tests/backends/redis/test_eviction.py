@@ -310,6 +310,16 @@ def test_renewal_does_not_undo_a_break_of_an_evicted_lock(evicting, actor, flags
     holder.await_check("a", "PAWL_ELOST_TAKEN" if flags else "PAWL_ELOST_REVOKED")
 
 
+def test_lock_that_cannot_be_restored_is_free_once_its_holder_has_stopped(evicting, actor):
+    holder = evict_unlisted(evicting, actor)
+    rival = actor(evicting.url)
+    holder.await_check("a", "PAWL_ELOST_TAKEN")
+    time.sleep(0.3)  # a release that pawl had sent by itself would have arrived
+    assert rival.attempt().result == BUSY
+    holder.release("a")
+    await_true(lambda: rival.attempt().result == OK, "a grant after the release", 3)
+
+
 LASTING = {
     "min-hold": ["run", "--min-hold", "10m", "k", "--", "true"],
     "short-min-hold": ["run", "--min-hold", "20s", "k", "--", "true"],
