@@ -204,6 +204,29 @@ public sealed class HolderWaitTests : IDisposable
         Assert.Equal([true, false], entered);
     }
 
+    [Theory, MemberData(nameof(Styles))]
+    public async Task ABlockingTaskDoesNotEnterWhileTheRequestComputesAfterItsEndpoint(string style)
+    {
+        await using var app = await WebApp.StartAsync();
+        var entered = new ConcurrentQueue<bool>();
+        async Task AttemptAsync(TimeSpan timeout)
+        {
+            await Task.Yield();
+            using var handle = app.Locks.TryAcquire("k", timeout);
+            entered.Enqueue(handle is not null);
+        }
+
+        app.Work.Middleware = async (_, next) =>
+        {
+            await next();
+            AttemptAsync(Long).Wait();
+            for (var started = AttemptAsync(Short); !started.IsCompleted;)
+                Thread.Yield();
+        };
+        Assert.Equal(200, (await app.PostAsync($"{style}/empty")).Status);
+        Assert.Equal([true, false], entered);
+    }
+
     [Fact]
     public async Task ARequestThatNeverAwaitsReentersTheLockOfItsScope()
     {

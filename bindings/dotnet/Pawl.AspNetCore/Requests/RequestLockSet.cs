@@ -73,7 +73,7 @@ internal sealed class RequestLockSet : LockSet
     /// <summary>The innermost [Lock] or WithLock lock whose filter is running, if any.</summary>
     public EnclosingLocks? Enclosing { get; set; }
 
-    protected override LockSet Request => this;
+    public override LockSet Request => this;
 
     // The set does not keep a lock with LockScope.Action, but a commit in the endpoint or a filter relies on it too.
     protected override IEnumerable<KeptLock> LocksInUse => watches.Select(watch => watch.Lock);

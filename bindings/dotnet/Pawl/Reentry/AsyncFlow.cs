@@ -10,7 +10,7 @@ internal static class AsyncFlow
 {
     private static readonly AsyncLocal<Link?> Innermost = new(OnChanged);
 
-    // Each thread that has run a flow with a frame.
+    // Each thread that has run a flow with a frame or a lock set.
     private static ImmutableArray<Worker> workers = [];
 
     [ThreadStatic]
@@ -22,9 +22,16 @@ internal static class AsyncFlow
     /// <summary>Adds the frame to the caller's flow, until the enclosing async method returns.</summary>
     public static void Add(ReentryFrame frame) => Innermost.Value = new(frame, SkipEnded(Innermost.Value));
 
-    /// <summary>Returns the threads, including blocked ones, that are now in a flow that has the frame.</summary>
-    public static IEnumerable<Thread> ThreadsOf(ReentryFrame frame) =>
-        workers.Where(worker => Contains(worker.Flow, frame)).Select(worker => worker.Thread);
+    /// <summary>
+    /// Returns the threads, including blocked ones, that are now in a flow that has the frame. For a frame that a
+    /// request only keeps, those are all threads of the request.
+    /// </summary>
+    public static IEnumerable<Thread> ThreadsOf(ReentryFrame frame) => workers
+        .Where(worker => frame.IsKept ? worker.LockSet?.Request == frame.LockSet : Contains(worker.Flow, frame))
+        .Select(worker => worker.Thread);
+
+    /// <summary>Called on a thread each time its <see cref="LockSet.Current"/> changes.</summary>
+    public static void OnLockSetChanged(LockSet? current) => (currentWorker ??= AddWorker()).LockSet = current;
 
     // Runs each time a thread enters or leaves a flow with a frame, so the usual case must take constant time.
     private static void OnChanged(AsyncLocalValueChangedArgs<Link?> change)
@@ -89,5 +96,6 @@ internal static class AsyncFlow
     {
         public readonly Thread Thread = Thread.CurrentThread;
         public volatile Link? Flow;
+        public volatile LockSet? LockSet;
     }
 }

@@ -28,11 +28,10 @@ internal static class AwaitChain
     /// <param name="holder">A task, or a continuation of an async method. Anything else is never reached.</param>
     public static Route? Follow(Task? start, object? holder) => Search(start, holder, throughEarlyEnds: false);
 
-    /// <summary>
-    /// Returns whether the holder waits for the task, even if only with <c>WaitAsync</c> or <c>WhenAny</c>.
-    /// </summary>
-    public static bool IsObservedBy(Task? start, object? holder) =>
-        Search(start, holder, throughEarlyEnds: true) is { ReachesHolder: true };
+    /// <summary>Returns whether the holder waits for the task only through <c>WaitAsync</c> or <c>WhenAny</c>.</summary>
+    public static bool IsAwaitedWithEarlyEnd(Task? start, object? holder) =>
+        Search(start, holder, throughEarlyEnds: true) is { ReachesHolder: true }
+        && Follow(start, holder) is not { ReachesHolder: true };
 
     /// <summary>
     /// Returns whether each unfinished task of a <c>Task.WhenAll</c> is waiting for one of the given tasks.

@@ -6,8 +6,7 @@ namespace Pawl;
 /// </summary>
 /// <remarks>
 /// .NET records neither which thread blocks on a task, nor which state machine a thread has resumed. To refuse all such
-/// threads would deadlock plain nested calls. So a thread counts as the holder's unless one of these facts rules it
-/// out:
+/// threads would deadlock plain nested calls. So a thread counts as the holder's unless one of these holds:
 /// <list type="number">
 /// <item>The holder is a thread, and has left its flow, or is not blocked.</item>
 /// <item>The acquire's caller is the blocked thread, its whole stack is known, and nobody waits for it.</item>
@@ -16,19 +15,17 @@ namespace Pawl;
 /// </list>
 /// Create it on the thread that calls the acquire.
 /// </remarks>
-/// <param name="working">
-/// The frame whose holder must be waiting. Null for an HTTP request, whose threads are unknown.
-/// </param>
+/// <param name="frame">The frame whose holder must be waiting.</param>
 /// <param name="holderAtCall">That frame's holder now.</param>
 /// <param name="blocking">Whether the acquire is a blocking one.</param>
-internal sealed class BlockedThreadGuess(ReentryFrame? working, object? holderAtCall, bool blocking)
+internal sealed class BlockedThreadGuess(ReentryFrame frame, object? holderAtCall, bool blocking)
 {
     private readonly bool isCalledByBlockingHolder = holderAtCall is BlockingHolder holder
         && (holder.IsCalling || IsInMessageLoopOf(holder));
 
     // An async acquire can see its callers only now. They are needed only if the holder may be on another thread.
-    private CallStack? stack = !blocking && working is not null
-        && AsyncFlow.ThreadsOf(working).Any(thread => thread != Thread.CurrentThread) ? new() : null;
+    private CallStack? stack =
+        !blocking && AsyncFlow.ThreadsOf(frame).Any(thread => thread != Thread.CurrentThread) ? new() : null;
 
     private bool hasSeenHolderIdle;
 
@@ -44,8 +41,7 @@ internal sealed class BlockedThreadGuess(ReentryFrame? working, object? holderAt
     /// If some thread blocks on an async acquire while the code that called it has not returned, that code counts as
     /// the one that blocks.
     /// </summary>
-    public bool IsCallerBlocked => blocking
-        || (CallingTask is null ? working is not null && IsInFlow(CallingThread) : !CallingTask.IsCompleted);
+    public bool IsCallerBlocked => blocking || (CallingTask is null ? IsInFlow(CallingThread) : !CallingTask.IsCompleted);
 
     private CallStack? Stack => blocking ? stack ??= new() : stack;
 
@@ -68,7 +64,7 @@ internal sealed class BlockedThreadGuess(ReentryFrame? working, object? holderAt
             return true;
         if (hasSeenHolderIdle || !MayHaveWaiter())
             return false;
-        return state.Running is null || working is null || AsyncFlow.ThreadsOf(working)
+        return state.Running is null || AsyncFlow.ThreadsOf(frame)
             .Any(other => (other != CallingThread || isCaller || Stack is null) && MayWaitForThis(other));
 
         bool MayHaveWaiter() => hasUnknownWaiter || Stack is not { HidesWaiter: false };
@@ -82,7 +78,7 @@ internal sealed class BlockedThreadGuess(ReentryFrame? working, object? holderAt
     private static bool IsInMessageLoopOf(BlockingHolder holder) =>
         holder.Thread == Thread.CurrentThread && SynchronizationContext.Current is { } context && context != holder.Context;
 
-    private bool IsInFlow(Thread thread) => working is null || AsyncFlow.ThreadsOf(working).Contains(thread);
+    private bool IsInFlow(Thread thread) => AsyncFlow.ThreadsOf(frame).Contains(thread);
 
     // The stack shows a method's type, not its instance. And it does not show which task has inlined another.
     private bool IsCalledBy(object running) => running is Type stateMachine ? Stack?.Contains(stateMachine) == true

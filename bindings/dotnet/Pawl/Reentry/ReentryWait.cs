@@ -74,7 +74,7 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
         // Work under one lock of a scope may use the scope's other locks.
         working ??= AsyncFlow.Frames.FirstOrDefault(other => !other.IsKept && other.LockSet == frame.LockSet);
         needsProof &= !(blocking && IsCalledByBlockingHolder);
-        guess = needsProof ? new(working, Holder, blocking) : null;
+        guess = needsProof ? new(working ?? frame, Holder, blocking) : null;
         var wait = WaitAsync(needsProof);
         ownTask = wait;
         return wait;
@@ -107,12 +107,13 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
         var holder = Holder;
         var route = blocking ? null : AwaitChain.Follow(ownTask, holder);
         forks = route?.Forks ?? [];
-        if (route is { ReachesHolder: true })
+        if (route is { ReachesHolder: true } || ((blocking || route is not null) && IsBlockedThreadAwaited(guess!, holder)))
             return true;
-        if (blocking || route is not null)
-            return IsBlockedThreadAwaited(guess!, holder);
-        if (Stopwatch.GetElapsedTime(start) >= ShortestWait && AwaitChain.IsObservedBy(ownTask, holder))
-            frame.Handle?.Provider.ReportUnseenWait(frame.Handle.Request);
+        if (Stopwatch.GetElapsedTime(start) >= ShortestWait && frame.Handle is { } held
+            && AwaitChain.IsAwaitedWithEarlyEnd(blocking ? guess!.CallingTask : ownTask, holder))
+        {
+            held.Provider.ReportUnseenWait(held.Request);
+        }
         return false;
     }
 
@@ -124,8 +125,7 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
             return caller.MayWorkFor(holder, hasUnknownWaiter: true, frame.Waiters);
         var route = AwaitChain.Follow(caller.CallingTask, holder);
         forks = [.. route?.Forks ?? [], .. forks];
-        // A resumed method does not wait for its siblings of a WhenAll: many of them would block all threads of the
-        // pool.
+        // A resumed method does not wait for its siblings of a WhenAll, which could block all threads of the pool.
         AwaitChain.Route?[] resumed = [.. caller.ResumedTasks.Select(task => AwaitChain.Follow(task, holder))];
         if (route is { ReachesHolder: true } || (blocking && resumed.Any(each => each is { ReachesHolder: true })))
             return true;
@@ -162,8 +162,7 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
                 if (RemainingForProof == TimeSpan.Zero)
                     return false;
             }
-            // Keep waiting while a sibling has re-entered this frame: it may be counted because it waits for another
-            // lock.
+            // Keep waiting while a sibling has re-entered this frame: it may be counted because it waits for another lock.
             if (!await UntilAsync(() => !frame.IsReentered && wait.TryProceed(), waiters).ConfigureAwait(false))
                 return false;
             waiters.RunningSibling = forks[^1].Branch as Task;
