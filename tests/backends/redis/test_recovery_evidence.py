@@ -198,15 +198,19 @@ def test_holder_with_a_silent_connection_finds_the_new_server(actor, login_s, ru
             await_true(lambda: redis_format.holders(successor, "k"), "the restored lock")
 
 
-@pytest.mark.parametrize("lost", ["k0", "k9999"], ids=["oldest", "newest"])
+@pytest.mark.parametrize("lost", ["k0", "k19999"], ids=["oldest", "newest"])
 def test_short_wait_lasts_while_claims_arrive(redis, actor, lost):
     with Network(redis.socket) as network:
         holder, rival = actor(network.url), actor(redis.url)
-        holder.hold_many(10000, 120000)
+        holder.send("each", "h", 20000, "k", 120000, 60000, -1)
+        await_true(lambda: len(holder.find("got")) == 20000, "all grants")
         network.delay_s = 0.8
         time.sleep(1.5)  # until the client has measured its new round trip
         redis("DEL", lost, redis_format.DEFAULT_MARKER)
-        assert rival.acquire("b", key=lost, wait=12000) == RECOVERING
+        rival.acq("b", key=lost)
+        await_true(lambda: redis("EXISTS", lost), "the lock's return", 40)
+        assert rival.attempt("free").result == RECOVERING
+        assert not rival.find("got", "b")
 
 
 def test_recovery_outlasts_the_longest_lease_of_a_caller(redis, actor):
