@@ -426,12 +426,12 @@ def test_ledger_ends_only_once_lasting_locks_have_their_keys_and_keeps_their_ent
 
 def test_entries_of_ended_lasting_locks_do_not_pile_up(redis, actor):
     client = actor(redis.url)
-    for number in range(1500):
-        client.acq(f"a{number}", f"k{number}", lease=100, flags=NO_RENEW)
-        if number % 50 == 49:
-            client.got(f"a{number}")
-            time.sleep(0.03)
-    assert len(redis_format.listed_locks(redis)) < 500
+    for name, lease in ("ended", 1000), ("held", 60000):
+        for number in range(2000):
+            client.acq(f"{name}{number}", f"{name}{number}", lease=lease, flags=NO_RENEW)
+        client.got(f"{name}1999")
+        time.sleep(1.1)
+    assert sum(name.startswith("ended") for name in redis_format.listed_locks(redis)) < 100
 
 
 def test_commands_show_an_evicted_lock_with_its_holder_and_write_nothing(evicting):
