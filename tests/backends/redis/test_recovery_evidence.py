@@ -230,7 +230,7 @@ def test_renewal_that_runs_after_its_release_is_no_evidence(redis, actor):
 
     class Held(Proxy):
         def change(self, _number, to_server, data):
-            if to_server and b" 30000 \0" in data:
+            if to_server and b" 6000 \0" in data:
                 has_renewed.set()
             if not to_server and has_renewed.is_set():
                 replies_pass.wait()
@@ -238,12 +238,15 @@ def test_renewal_that_runs_after_its_release_is_no_evidence(redis, actor):
 
     with Held(redis.socket) as network:
         holder, reader = actor(network.url), actor(redis.url, "shared=1")
-        holder.hold("a")
+        holder.hold("a", lease=6000)
         reader.hold("b", "shared")
         network.silent = True
         redis("SAVE")
-        redis.restart()
-        assert reader.release("b") == OK  # loads the release script, but not that of renewals
+        redis.kill()
+        time.sleep(2.1)  # until the renewal is due
+        redis.start()
+        reader.send("rel", "b")  # loads the release script, but not that of renewals
+        await_true(lambda: not redis("EXISTS", "shared"), "the reader's release")
         network.silent = False
         assert has_renewed.wait(10)
         holder.send("rel", "a")
