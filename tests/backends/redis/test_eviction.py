@@ -320,6 +320,18 @@ def test_lock_that_cannot_be_restored_is_free_once_its_holder_has_stopped(evicti
     await_true(lambda: rival.attempt().result == OK, "a grant after the release", 3)
 
 
+def test_lost_lock_stays_busy_for_its_holder_after_the_ledger_is_evicted_too(evicting, actor):
+    holder = evict_unlisted(evicting, actor)
+    rival = actor(evicting.url)
+    evicting("CONFIG", "SET", "maxmemory-policy", "allkeys-random")
+    holder.await_check("a", "PAWL_ELOST_TAKEN")
+    time.sleep(1.1)  # until the holder has learned that the server can evict its marker
+    evict(evicting, redis_format.DEFAULT_MARKER)
+    assert rival.attempt().result == BUSY
+    holder.release("a")
+    await_true(lambda: rival.attempt().result == OK, "a grant after the release", 3)
+
+
 LASTING = {
     "min-hold": ["run", "--min-hold", "10m", "k", "--", "true"],
     "short-min-hold": ["run", "--min-hold", "20s", "k", "--", "true"],

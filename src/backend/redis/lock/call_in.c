@@ -59,6 +59,8 @@ static struct pawli_node *node_of(const struct pawli_redis_store *store,
 /* Returns for how many more ms the application relies on the hold. Not positive if it has ended. */
 static int64_t remaining_ms(const struct pawli_claim *claim)
 {
+    if (claim->busy_until_ns != 0)
+        return (claim->busy_until_ns - pawli_boot_ns()) / PAWLI_NS_PER_MS;
     return claim->hold->events->remaining_ns(claim->hold, claim->token) / PAWLI_NS_PER_MS;
 }
 

@@ -31,6 +31,9 @@ struct pawli_claim {
     struct pawli_kept_hold *kept; /* NULL while the hold has a handle */
     /* When the last request was sent that showed this hold to the server, or that was granted. */
     int64_t proven_ns;
+    /* 0 unless the hold was evicted and reported as lost. Its holder may still be working, so it is
+     * claimed until this time, or an eviction of the ledger would free the lock. */
+    int64_t busy_until_ns;
     /* The claim was sent, so the ledger may list the hold, and only the release script removes
      * it. */
     bool was_sent;
