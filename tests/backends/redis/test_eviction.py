@@ -332,6 +332,28 @@ def test_lost_lock_stays_busy_for_its_holder_after_the_ledger_is_evicted_too(evi
     await_true(lambda: rival.attempt().result == OK, "a grant after the release", 3)
 
 
+@pytest.mark.parametrize("mode", ["shared=1", "permits=2"])
+def test_holder_that_has_joined_a_fixed_lease_outlasts_it_after_an_eviction(evicting, actor, mode):
+    fixed, joiner = actor(evicting.url, mode), actor(evicting.url, mode)
+    assert fixed.acquire("a", flags=NO_RENEW) == OK
+    joiner.hold("b")
+    time.sleep(0.3)  # until the last check is out of date
+    evict(evicting)
+    rival = actor(evicting.url, *([mode] if mode == "permits=2" else []))
+    assert rival.attempt().result == BUSY
+    if mode == "shared=1":
+        fixed.release("a")
+        assert rival.attempt().result == BUSY
+
+
+def test_deleted_minimum_hold_does_not_return_when_memory_runs_short(evicting):
+    pawl(evicting, "run", "--min-hold", "1h", "k", "--", "true", code=0)
+    evicting("DEL", "k")
+    nearly_fill(evicting)
+    time.sleep(0.3)  # until the last check is out of date
+    try_lock(evicting, code=0)
+
+
 LASTING = {
     "min-hold": ["run", "--min-hold", "10m", "k", "--", "true"],
     "short-min-hold": ["run", "--min-hold", "20s", "k", "--", "true"],

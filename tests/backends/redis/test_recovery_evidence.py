@@ -168,6 +168,18 @@ def test_eviction_starts_no_recovery_whatever_the_past(tmp_path, actor, past):
             use(rival)
 
 
+def test_eviction_in_the_background_is_not_taken_for_a_flush(redis, actor):
+    redis("CONFIG", "SET", "maxmemory-policy", "allkeys-random")
+    redis("CONFIG", "SET", "lazyfree-lazy-eviction", "yes")
+    redis("SADD", "large", *(f"member{i}" for i in range(600)))
+    holder, rival = actor(redis.url), actor(redis.url)
+    holder.hold("a")
+    time.sleep(1)  # until the next call-in
+    evict_everything(redis)
+    assert rival.attempt().result == BUSY
+    use(rival)
+
+
 @pytest.mark.parametrize("topology", REPLICATED)
 def test_evicted_marker_of_a_once_flushed_primary_starts_no_recovery(actor, topology):
     with REPLICATED[topology]() as store:
@@ -281,6 +293,13 @@ def restart_under_a_frozen_holder(server, url, actor):
     server.restart()
     use(other)
     return holder
+
+
+def test_very_long_lease_stops_other_locks_for_at_most_three_minutes(redis, actor):
+    assert actor(redis.url).acquire("a", lease=3600000, flags=NO_RENEW) == OK
+    redis("FLUSHALL")
+    await_true(lambda: redis("EXISTS", "k"), "the restored lock")
+    assert 150 < recovery_left_s(redis) <= 180
 
 
 @pytest.mark.parametrize("refuses", ["the user", "scripts"])

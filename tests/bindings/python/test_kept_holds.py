@@ -80,6 +80,14 @@ def test_released_detached_lock_does_not_come_back(redis, client, released):
     assert is_free(redis)
 
 
+def test_broken_minimum_hold_does_not_come_back_after_a_clean_restart(redis, client):
+    client.lock("job", min_hold=3600).acquire().release()
+    command(redis, "break", "--now", "--yes", "job", code=0)
+    redis("SAVE")
+    redis.restart()
+    assert is_free(redis)
+
+
 def test_checkpoint_does_not_outlive_a_flush(redis, client):
     client.lock("job", min_hold=7 * 24 * 3600).acquire().release()
     redis("FLUSHALL")

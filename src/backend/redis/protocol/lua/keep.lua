@@ -45,17 +45,18 @@ end
 
 --@import has_tombstone, was_only_evicted, new_holder, list_holders, remove_holder, add_hold
 --@import update_holds, prolong, save_holder, has_room
--- Returns whether another process has released the detached hold. After the loss, its release
--- leaves a tombstone. For the time before, the token counter shows that the server's data includes
--- the grant, and that the lock cannot have expired yet. Reclaims raise the counter, and an eviction
--- takes a lock without it, so it proves nothing in those cases.
+-- Returns whether another process has released the detached hold, or an operator has ended the hold.
+-- After the loss, a release leaves a tombstone. For the time before, the token counter shows that
+-- the server's data includes the grant. The hold cannot have expired there if it is younger than
+-- its first TTL, or is a minimum hold, which is stored at once. Reclaims raise the counter, and an
+-- eviction takes a lock without it, so it proves nothing in those cases.
 local function was_released()
-  if has_tombstone(tombstones, hold.id) then return true end
-  return not status.start_us and age_ms + 0 < first_ttl_ms + 0 and
+  if is_detached and has_tombstone(tombstones, hold.id) then return true end
+  return not status.start_us and (not is_detached or age_ms + 0 < first_ttl_ms + 0) and
          (tonumber(redis.pcall('GET', counter)) or 0) >= token + 0 and
          not was_only_evicted(stamp, settings)
 end
-if is_detached and not is_stored and was_released() then return {PAWL_ENOTHELD, now_us} end
+if not is_stored and was_released() then return {PAWL_ENOTHELD, now_us} end
 
 -- At maxmemory, Redis lets a script add data only after it has made another write.
 redis.pcall('HDEL', lock, '')
