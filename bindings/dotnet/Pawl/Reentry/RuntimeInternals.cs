@@ -274,7 +274,7 @@ internal static class RuntimeInternals
     [DynamicDependency(Fields, Tasks + "Task.WhenAllPromise", CoreLib)]
     [DynamicDependency(Fields, Tasks + "Task.WhenAllPromise`1", CoreLib)]
     [DynamicDependency(Fields, Tasks + "Task." + TaskWaitAll, CoreLib)]
-    [DynamicDependency(Fields, Tasks + "Task.SetOnInvokeMres", CoreLib)]
+    [DynamicDependency("#ctor", Tasks + "Task.SetOnInvokeMres", CoreLib)]
     [DynamicDependency(Fields, Tasks + "UnwrapPromise`1", CoreLib)]
     [DynamicDependency(Fields, Tasks + "AwaitTaskContinuation", CoreLib)]
     [DynamicDependency(Fields, Tasks + "ContinueWithTaskContinuation", CoreLib)]
