@@ -346,12 +346,17 @@ def test_holder_that_has_joined_a_fixed_lease_outlasts_it_after_an_eviction(evic
         assert rival.attempt().result == BUSY
 
 
-def test_deleted_minimum_hold_does_not_return_when_memory_runs_short(evicting):
-    pawl(evicting, "run", "--min-hold", "1h", "k", "--", "true", code=0)
-    evicting("DEL", "k")
+def test_deleted_lasting_locks_do_not_return_when_memory_runs_short(evicting, actor):
+    client, names = actor(evicting.url), [f"k{number}" for number in range(500)]
+    for name in names:
+        client.acq(name, name, lease=600000, flags=NO_RENEW)
+    client.got(names[-1])
+    client.kill()
+    evicting("DEL", *names[1:])
     nearly_fill(evicting)
     time.sleep(0.3)  # until the last check is out of date
     try_lock(evicting, code=0)
+    assert redis_format.listed_locks(evicting) == {names[0]}
 
 
 LASTING = {
