@@ -362,7 +362,7 @@ static void *call_async(void *unused)
     return unused;
 }
 
-/* Records the holders as the store reports them. */
+/* Records the holders as the store reports them. An evicted lock may have lost its owners. */
 static void *observe(void *unused)
 {
     for (; !stop; (void)poll(NULL, 0, lease_ms / 8)) {
@@ -376,8 +376,9 @@ static void *observe(void *unused)
 
             for (size_t h = 0; h < info->holders_len; h++)
                 event(NULL, at_ns, "listed %s %s %" PRId64 " %" PRId64 " %zu %d", info->name,
-                      info->holders[h]->owner, info->holders[h]->count,
-                      info->holders[h]->remaining_ms, info->n_holders, info->limit);
+                      info->holders[h]->owner[0] != '\0' ? info->holders[h]->owner : "?",
+                      info->holders[h]->count, info->holders[h]->remaining_ms, info->n_holders,
+                      info->limit);
         }
         pawl_lock_list_free(list);
     }
