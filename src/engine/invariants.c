@@ -95,7 +95,8 @@ static void check_granted(const struct pawli_part *part)
 {
     PAWL_INVARIANT(4, part->lease != NULL && is_hold_of(part->lease, part));
     PAWL_INVARIANT(4, part->hold.count > 0 && part->hold.count == count_relying_parts(part));
-    PAWL_INVARIANT(5, pawli_lease_is_live(part->lease) || part->lease->lost == PAWL_ELOST_REVOKED);
+    PAWL_INVARIANT(5, pawli_lease_is_live(part->lease) || part->lease->lost == PAWL_ELOST_REVOKED ||
+                          part->hold.blocks_after_loss);
 }
 
 static void check_hold(const struct pawli_part *part)

@@ -20,8 +20,9 @@
  * 4. A granted hold is in the holds of its lease, and at least one part relies on it. hold.count is
  *    the number of those parts. The hold is therefore released with the last of them, and not
  *    before.
- * 5. A hold stays granted after its lease has ended only if an operator has revoked the lock. After
- *    any other loss, the engine has passed the hold to the backend's release.
+ * 5. A hold stays granted after its lease has ended only if an operator has revoked the lock, or
+ *    if the backend has set blocks_after_loss. After any other loss, the engine has passed the hold
+ *    to the backend's release.
  * 6. If a handle waits for the release of a hold, the backend has been asked for that release.
  *
  * Leases that have not ended:
