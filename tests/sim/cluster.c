@@ -75,14 +75,17 @@ static const char *describe_pings(int index, int64_t pong_age_ms, bool has_waiti
     return text;
 }
 
-/* The two other primaries have no server. A promoted replica lists its old primary without slots.
- */
+/* The two other primaries have no server. A promoted replica lists its old primary without slots,
+ * and with the last pong from before the link failed. */
 static void describe_nodes(int index)
 {
     struct fr_db *db = &node_at(index)->server.db;
     bool is_promoted = shard.is_primary[index] && index != shard.primary;
+    int64_t silent_ms = (sim->now_ns - shard.silent_since_ns) / SIM_MS;
     char buffers[3][48];
 
+    (void)snprintf(buffers[0], sizeof buffers[0], "1 %lld",
+                   (long long)(fr_now_ms(db) - silent_ms - USUAL_PONG_AGE_MS));
     (void)snprintf(db->cluster_nodes, sizeof db->cluster_nodes,
                    "a :0@0 myself,master - 0 0 1 connected 0\n"
                    "d :0@0 %s %s 1 connected\n"
@@ -91,7 +94,7 @@ static void describe_nodes(int index)
                    !is_promoted              ? "slave a"
                    : index == shard.isolated ? "master -"
                                              : "master,fail -",
-                   is_promoted ? "1 0"
+                   is_promoted ? buffers[0]
                                : describe_pings(index, USUAL_PONG_AGE_MS, false, buffers[0]),
                    describe_pings(index, OLDER_PONG_AGE_MS, shard.pongs_wait, buffers[1]),
                    describe_pings(index, USUAL_PONG_AGE_MS, shard.pongs_wait, buffers[2]));
