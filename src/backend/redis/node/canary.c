@@ -7,6 +7,7 @@
 #include <string.h>
 
 #include <hiredis/hiredis.h>
+#include <openssl/evp.h>
 #include <openssl/sha.h>
 
 #include <pawl.h>
@@ -23,7 +24,7 @@ static void format_sha(const char *text, char sha[2 * SHA_DIGEST_LENGTH + 1])
 {
     unsigned char digest[SHA_DIGEST_LENGTH] = { 0 };
 
-    (void)SHA1((const unsigned char *)text, strlen(text), digest);
+    (void)EVP_Digest(text, strlen(text), digest, NULL, EVP_sha1(), NULL);
     for (size_t i = 0; i < sizeof digest; i++)
         (void)snprintf(sha + 2 * i, 3, "%02x", digest[i]);
 }
