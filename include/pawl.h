@@ -133,7 +133,8 @@ enum pawl_class {
     X(ELOST_EXPIRED, -111, NOT_HELD, "lost: the lease expired before it was renewed")              \
     X(ELOST_UNREACHABLE, -112, NOT_HELD, "lost: the store was unreachable or rejected renewals")   \
     X(ELOST_MAX_HOLD, -113, NOT_HELD, "lost: the maximum hold time and grace period have passed")  \
-    X(ELOST_REVOKED, -114, NOT_HELD, "lost: an operator revoked the lock")
+    X(ELOST_REVOKED, -114, NOT_HELD, "lost: an operator revoked the lock")                         \
+    X(ELOST_FENCED, -115, NOT_HELD, "lost: a resource has rejected the fencing token")
 
 enum pawl_result {
 #define PAWL_RESULT_ENUM(name, number, class_, text) PAWL_##name = (number),
@@ -295,8 +296,13 @@ int pawl_credentials_set(struct pawl_credentials *credentials, const char *usern
 
 /* Client flag: accept any TLS certificate. The client logs a warning. */
 #define PAWL_TLS_INSECURE 1u
+/* Client flag: let asynchronous calls save thread switches. A call then writes its request on the
+ * calling thread. If it is the only pending call, and the last calls came in quick succession and
+ * took under 0.3 ms each, it also waits that long for its result. It then runs its own callback
+ * before it returns. The file store ignores the flag, because a disk can block for any time. */
+#define PAWL_EAGER 2u
 /* Every valid client flag. */
-#define PAWL_CLIENT_FLAGS_ALL PAWL_TLS_INSECURE
+#define PAWL_CLIENT_FLAGS_ALL (PAWL_TLS_INSECURE | PAWL_EAGER)
 
 /* Options for pawl_client_open(). A member that is set overrides the same setting in the URL. The
  * exception is prefix: if both the URL and the options set it, the values must be equal. Choosing
@@ -333,7 +339,7 @@ struct pawl_client_options {
     const char *key_file;    /* Private key of the client certificate. */
     const char *server_name; /* Name expected in the server's certificate. Default: the host. */
 
-    unsigned flags;  /* 0 or PAWL_TLS_INSECURE. */
+    unsigned flags;  /* PAWL_TLS_INSECURE, PAWL_EAGER or 0. */
     int log_level;   /* Most verbose level to log. Default PAWL_LOG_WARN. */
     pawl_log_cb log; /* NULL disables logging. */
     void *log_arg;   /* Passed to the log callback. */
@@ -780,7 +786,7 @@ int64_t pawl_lock_lease_ms(const struct pawl_lock *lock);
 /**
  * Get the time left until the maximum hold time.
  *
- * @return Milliseconds, or PAWL_UNLIMITED.
+ * @return Milliseconds, or PAWL_UNLIMITED, as while pawl_lock_keep() suspends the limit.
  * @note Thread-safe.
  */
 int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock);
@@ -868,6 +874,57 @@ pawl_fd pawl_lock_fd(struct pawl_lock *lock);
  */
 int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
 
+/**
+ * Declare that the work under a handle has ended, and that the handle is only kept, for example
+ * until a transaction commits. Release it as usual afterwards.
+ *
+ * While all of the owner's handles of a lock in this client are kept, the maximum hold time applies
+ * only if somebody waits for the lock. Until then the lock is renewed, even with PAWL_NO_RENEW, and
+ * gets no warning and no PAWL_EVENT_EXPIRING. A lock that is already expiring stays so.
+ *
+ * Once the maximum hold time has passed, pawl checks the store for waiters twice a second. The
+ * first waiter starts the grace period. So does an acquire through this client that finds the lock
+ * busy, or a store that answers no check for a whole lease. A try through another client is
+ * noticed only on Redis and Redlock, and only if the lock has a single holder.
+ *
+ * A re-entry into a kept lock restarts the maximum hold time, but a waiter still ends the lock
+ * after the original time. If max_hold_ms has shortened the default lease, a lock that is kept
+ * beyond that time gets the client's lease again.
+ *
+ * @retval PAWL_OK       The handle is kept. Only pawl_lock_check() shows whether it is still held.
+ * @retval PAWL_ENOTHELD This handle was released.
+ * @note Thread-safe. Does not block, and may be repeated.
+ */
+int pawl_lock_keep(struct pawl_lock *lock);
+
+/**
+ * Check in the store whether the grant of each of a handle's names still exists.
+ *
+ * Unlike pawl_lock_check(), this finds a loss that no renewal has found yet. It sends one request
+ * for each name, and does not change the handle: a store that has lost its data may still let pawl
+ * restore the lock.
+ *
+ * @retval PAWL_OK         The store shows no name as ended. With over PAWL_INFO_LIST_MAX holders,
+ *                         it may be unable to tell.
+ * @retval PAWL_ENOTLOCKED The grant of a name has ended.
+ * @return Any other result is an error of the request, and proves nothing about the lock.
+ * @note Thread-safe.
+ */
+int pawl_lock_confirm(struct pawl_lock *lock);
+
+/**
+ * Report that a resource has rejected a fencing token, so that no work continues under that grant.
+ *
+ * All of the client's handles with this name and token are lost with PAWL_ELOST_FENCED when the
+ * call returns, and a later re-entry fails with that result. If one of them is a multi-key lock,
+ * the same happens to its other names. The store may still have the lock, so pawl renews it until
+ * the handles are released. A lock that was already lost keeps its reason.
+ *
+ * @return PAWL_OK, even if no handle has the token, or an error.
+ * @note Thread-safe. Does not contact the store.
+ */
+int pawl_reject(struct pawl_client *client, const char *name, uint64_t token);
+
 #define PAWL_DETACHED_SIZE 2048 /* Buffer size for pawl_lock_detach(). */
 
 /**
@@ -932,7 +989,7 @@ static inline void pawl_lock_cleanup_(struct pawl_lock **lock)
 /* Receives the result of an asynchronous acquire. With PAWL_OK the callback owns the handle, which
  * must be freed with pawl_lock_free(). With any other result, lock is NULL. */
 typedef void (*pawl_acquire_cb)(void *arg, int result, struct pawl_lock *lock);
-/* Receives the result of an asynchronous release or extend. */
+/* Receives the result of an asynchronous release, extend or confirmation. */
 typedef void (*pawl_done_cb)(void *arg, int result);
 
 /**
@@ -979,6 +1036,16 @@ int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg);
  * @note Thread-safe.
  */
 int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_cb cb, void *arg);
+
+/**
+ * Start pawl_lock_confirm() without blocking.
+ *
+ * @param lock May be freed as soon as the call returns.
+ * @param cb   Receives the result.
+ * @return PAWL_OK if the request has started, or an error.
+ * @note Thread-safe.
+ */
+int pawl_lock_confirm_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg);
 
 /* ==== Multi-key locks ==== */
 

@@ -39,6 +39,7 @@ struct listing {
     struct pawli_scan scan;
     struct pawli_job job;
     struct pawl_lock_list *list;
+    size_t capacity; /* of list->locks */
     struct inspection batch[BATCH_SIZE];
     size_t batch_len;
     size_t n_pending;
@@ -144,25 +145,37 @@ static bool is_listed(const struct pawl_lock_info *info, unsigned flags)
            ((flags & PAWL_LIST_AMBIGUOUS) != 0 && strcmp(info->layout, "string") == 0);
 }
 
+static int add_info(struct pawli_scan *scan, struct pawl_lock_info *info)
+{
+    struct listing *listing = PAWLI_CONTAINER(scan, struct listing, scan);
+    struct pawl_lock_list *list = listing->list;
+
+    if (list->n_locks == listing->capacity) {
+        size_t capacity = MAX(2 * listing->capacity, 16);
+        struct pawl_lock_info **grown = reallocarray(list->locks, capacity, sizeof *grown);
+
+        if (grown == NULL) {
+            pawl_lock_info_free(info);
+            return PAWL_ENOMEM;
+        }
+        list->locks = grown;
+        listing->capacity = capacity;
+    }
+    list->locks[list->n_locks++] = info;
+    return 0;
+}
+
 /* Queries the store for the collected names, and appends those that are locks to the result of
  * pawl_list(). If @rc is already an error, only frees the names. */
 static int flush_batch(struct listing *listing, int rc)
 {
-    struct pawl_lock_list *list = listing->list;
-
-    if (rc == 0 && listing->batch_len > 0) {
-        struct pawl_lock_info **grown =
-            reallocarray(list->locks, list->n_locks + listing->batch_len, sizeof *grown);
-
-        if (grown != NULL)
-            list->locks = grown;
-        rc = grown == NULL ? PAWL_ENOMEM : run_job(&listing->admin, &listing->job);
-    }
+    if (rc == 0 && listing->batch_len > 0)
+        rc = run_job(&listing->admin, &listing->job);
     while (listing->batch_len > 0) {
         struct pawli_query *query = &listing->batch[--listing->batch_len].query;
 
         if (rc == 0 && query->info != NULL && is_listed(query->info, listing->scan.flags))
-            list->locks[list->n_locks++] = query->info;
+            rc = add_info(&listing->scan, query->info);
         else
             pawl_lock_info_free(query->info);
         pawli_name_unref(query->name);
@@ -170,7 +183,7 @@ static int flush_batch(struct listing *listing, int rc)
     return rc;
 }
 
-static int add_name(struct pawli_scan *scan, const char *name, size_t len)
+static int add_query(struct pawli_scan *scan, const char *name, size_t len, bool expects_no_waiters)
 {
     struct listing *listing = PAWLI_CONTAINER(scan, struct listing, scan);
     struct inspection next = { { .kind = PAWLI_QUERY_INSPECT, .done = on_inspected }, listing };
@@ -178,8 +191,19 @@ static int add_name(struct pawli_scan *scan, const char *name, size_t len)
 
     if (rc < 0)
         return rc == PAWL_ENAME ? 0 : rc; /* A key with an invalid name is not a lock. */
+    next.query.expects_no_waiters = expects_no_waiters;
     listing->batch[listing->batch_len++] = next;
     return listing->batch_len == BATCH_SIZE ? flush_batch(listing, 0) : 0;
+}
+
+static int add_name(struct pawli_scan *scan, const char *name, size_t len)
+{
+    return add_query(scan, name, len, false);
+}
+
+static int add_name_without_waiters(struct pawli_scan *scan, const char *name, size_t len)
+{
+    return add_query(scan, name, len, true);
 }
 
 static int compare_names(const void *a, const void *b)
@@ -243,6 +267,8 @@ int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, s
     listing->scan.flags = flags;
     listing->scan.max_keys = max_keys == 0 ? SIZE_MAX : max_keys;
     listing->scan.add = add_name;
+    listing->scan.add_without_waiters = add_name_without_waiters;
+    listing->scan.add_info = add_info;
     listing->scanning = strpbrk(listing->scan.pattern, "*?[\\") != NULL;
     if (!listing->scanning)
         rc = add_name(&listing->scan, listing->scan.pattern, strlen(listing->scan.pattern));
@@ -251,7 +277,7 @@ int pawl_list(struct pawl_client *client, const char *pattern, unsigned flags, s
     rc = flush_batch(listing, rc);
     if (rc == 0 && listing->list->n_locks == 0 && (flags & PAWL_LIST_TRACES) != 0)
         rc = find_traces(listing);
-    rc = admin_end(&listing->admin, rc);
+    rc = pawli_read_result(admin_end(&listing->admin, rc));
     if (rc == 0) {
         sort_and_deduplicate(listing->list);
         listing->list->truncated = listing->scan.truncated || listing->scan.may_miss_shards;
@@ -329,7 +355,7 @@ int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report
     rc = client->backend->diagnose(&admin, report);
     if ((flags & PAWL_DIAGNOSE_PRODUCTION) != 0)
         check_encryption(client, report);
-    rc = admin_end(&admin, report->out_of_memory ? PAWL_ENOMEM : rc);
+    rc = pawli_read_result(admin_end(&admin, report->out_of_memory ? PAWL_ENOMEM : rc));
     if (rc == 0)
         *ret_report = &report->result;
     else

@@ -15,6 +15,7 @@
 #include "core/result.h"
 #include "engine/client.h"
 #include "engine/context.h"
+#include "engine/eager.h"
 #include "engine/operation.h"
 #include "net/loop.h"
 #include "platform/platform.h"
@@ -157,7 +158,7 @@ int pawl_client_cork(struct pawl_client *client, int corked)
     int rc = pawli_client_check(client);
 
     if (rc == 0)
-        pawli_loop_cork(client->loop, corked ? pawli_after_ns(CORK_MS) : 0);
+        pawli_client_cork(client, corked ? pawli_after_ns(CORK_MS) : 0);
     return rc;
 }
 

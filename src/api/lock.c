@@ -10,6 +10,7 @@
 #include "core/options.h"
 #include "core/result.h"
 #include "engine/context.h"
+#include "engine/eager.h"
 #include "engine/handle.h"
 #include "engine/lease.h"
 #include "engine/multi_key.h"
@@ -105,9 +106,12 @@ static int prepare_acquire(struct pawl_client *client, const char *const *names,
     if (all.on_event != NULL && pawli_callback_thread_start(&client->event_thread) < 0)
         return pawli_fail(PAWL_ESYSTEM, "the event thread could not be started");
     rc = pawli_handle_new(client, names, n_names, &all, ret_lock);
-    if (rc == 0 && (*ret_lock)->n_parts > 1 && pawli_multi_key_prepare(*ret_lock) < 0)
+    if (rc < 0)
+        return rc;
+    (*ret_lock)->has_default_lease = opts == NULL || opts->lease_ms == 0;
+    if ((*ret_lock)->n_parts > 1 && pawli_multi_key_prepare(*ret_lock) < 0)
         return discard_without_memory(*ret_lock);
-    return rc;
+    return 0;
 }
 
 /* Completes an acquire on the application's thread: returns the handle in *ret_lock, or frees it
@@ -124,10 +128,10 @@ static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock *
      * it. */
     if (result == PAWL_ENOTHELD)
         result = pawli_client_check(lock->client);
-    if (pawl_is_lost(result))
+    if (pawl_is_lost(result) && result != PAWL_ELOST_FENCED)
         result = pawli_fail(PAWL_EINDETERMINATE, "the grant ended before it was delivered; %s",
                             pawl_strerror(result));
-    if (pawli_is_error(result)) {
+    if (pawli_is_error(result) || result == PAWL_ELOST_FENCED) {
         pawl_lock_free(lock);
         return result;
     }
@@ -195,7 +199,7 @@ int pawl_lock_acquire_many_async(struct pawl_client *client, const char *const *
     op->arg = arg;
     if (pawli_operation_assign_id(op, ret_id) < 0)
         return discard_without_memory(lock);
-    pawli_client_post(client, &op->start);
+    pawli_operation_start(op);
     return 0;
 }
 
@@ -210,12 +214,6 @@ int pawl_cancel(struct pawl_client *client, uint64_t id)
 
 /* ---- Release ---- */
 
-static int check_handle(const struct pawl_lock *lock)
-{
-    return lock == NULL ? pawli_fail(PAWL_EINVAL, "lock is NULL")
-                        : pawli_client_check(lock->client);
-}
-
 /* Returns 0 if the handle has a single name and the store has @capability. Otherwise returns
  * PAWL_ENOTSUP, and names @feature in the error detail. */
 static int require_single_name(const struct pawl_lock *lock, unsigned capability,
@@ -226,26 +224,11 @@ static int require_single_name(const struct pawl_lock *lock, unsigned capability
     return pawli_client_require(lock->client, capability, feature);
 }
 
-static void deliver_result(struct pawli_operation *op)
-{
-    op->cb.done(op->arg, pawli_operation_result(op));
-}
-
-/* Starts an operation whose callback takes only the result. cb may be NULL. */
-static void post_operation(struct pawli_operation *op, void (*deliver)(struct pawli_operation *op),
-                           pawl_done_cb cb, void *arg)
-{
-    op->deliver = cb != NULL ? deliver : NULL;
-    op->cb.done = cb;
-    op->arg = arg;
-    pawli_client_post(op->client, &op->start);
-}
-
 int pawl_lock_release(struct pawl_lock *lock)
 {
     struct pawli_operation *op;
     struct pawli_lease *lost = NULL;
-    int rc = check_handle(lock);
+    int rc = pawli_handle_check(lock);
 
     if (rc < 0)
         return rc;
@@ -254,23 +237,35 @@ int pawl_lock_release(struct pawl_lock *lock)
         return pawli_status(PAWL_ENOTHELD);
     /* If the event loop is stalled, the call times out. That error must not hide a known loss. */
     for (size_t i = 0; i < lock->n_parts && lost == NULL; i++)
-        if (atomic_load(&lock->parts[i]->lease->lost) != 0)
+        if (pawli_lease_loss(lock->parts[i]->lease) != 0)
             lost = lock->parts[i]->lease;
     rc = pawli_operation_run(op, pawli_after_ns(lock->client->opts.release_timeout_ms));
-    return lost != NULL ? pawli_lease_status(lost, atomic_load(&lost->lost)) : rc;
+    return lost != NULL ? pawli_lease_status(lost, pawli_lease_loss(lost)) : rc;
 }
 
 int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
 {
     struct pawli_operation *op;
-    int rc = check_handle(lock);
+    int rc = pawli_handle_check(lock);
 
     if (rc < 0)
         return rc;
     op = pawli_handle_release_op(lock, false);
     if (op == NULL)
         return pawli_fail(PAWL_EINVAL, "the lock was already released");
-    post_operation(op, deliver_result, cb, arg);
+    pawli_operation_post(op, pawli_operation_deliver_result, cb, arg);
+    return 0;
+}
+
+int pawl_lock_keep(struct pawl_lock *lock)
+{
+    int rc = pawli_handle_check(lock);
+
+    if (rc < 0)
+        return rc;
+    if (atomic_load(&lock->released))
+        return pawli_status(PAWL_ENOTHELD);
+    pawli_handle_keep(lock);
     return 0;
 }
 
@@ -324,13 +319,13 @@ int pawl_lock_detach(struct pawl_lock *lock, char *text, size_t size)
 /* model: lease/check */
 int pawl_lock_check(struct pawl_lock *lock)
 {
-    int rc = check_handle(lock);
+    int rc = pawli_handle_check(lock);
 
     if (rc < 0)
         return rc;
     for (size_t i = 0; i < lock->n_parts; i++) {
         bool released =
-            atomic_load(&lock->released) && atomic_load(&lock->parts[i]->lease->lost) == 0;
+            atomic_load(&lock->released) && pawli_lease_loss(lock->parts[i]->lease) == 0;
         int state = released ? PAWL_ENOTHELD : pawli_lease_check(lock->parts[i]->lease);
 
         if (pawl_is_lost(state))
@@ -345,7 +340,7 @@ int pawl_lock_check(struct pawl_lock *lock)
 
 int pawl_lock_renewal_error(struct pawl_lock *lock)
 {
-    int rc = check_handle(lock);
+    int rc = pawli_handle_check(lock);
 
     for (size_t i = 0; rc == 0 && i < lock->n_parts; i++)
         rc = pawli_lease_renewal_error(lock->parts[i]->lease);
@@ -443,7 +438,7 @@ pawl_fd pawl_lock_fd(struct pawl_lock *lock)
 {
     char text[PAWLI_ERROR_TEXT_LEN];
     struct pawli_wakeup existing, wakeup;
-    int rc = check_handle(lock);
+    int rc = pawli_handle_check(lock);
 
     if (rc < 0)
         return rc;
@@ -460,7 +455,7 @@ pawl_fd pawl_lock_fd(struct pawl_lock *lock)
     /* The lock may have been lost or begun to expire, or the client closed, before the descriptor
      * existed. The loop could not signal the descriptor then, so signal it here. */
     for (size_t i = 0; i < lock->n_parts; i++) {
-        if (lock->parts[i]->lease->lost != 0 || lock->parts[i]->lease->expiring ||
+        if (pawli_lease_loss(lock->parts[i]->lease) != 0 || lock->parts[i]->lease->expiring ||
             lock->client->closed)
             pawli_wakeup_signal(wakeup);
     }
@@ -527,6 +522,6 @@ int pawl_lock_extend_async(struct pawl_lock *lock, int64_t lease_ms, pawl_done_c
     if (rc != 0)
         return rc;
     op->lock = pawli_handle_ref(lock);
-    post_operation(op, deliver_extend, cb, arg);
+    pawli_operation_post(op, deliver_extend, cb, arg);
     return 0;
 }

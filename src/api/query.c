@@ -1,7 +1,10 @@
-/* The public functions that make one request: inspect and force-release. */
+/* The public functions that take a lock's name or read it from the store: inspect, confirm,
+ * reject and force-release. */
+#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 
+#include <pawl.h>
 #include <pawl_admin.h>
 
 #include "backend/backend.h"
@@ -9,12 +12,17 @@
 #include "core/result.h"
 #include "engine/client.h"
 #include "engine/context.h"
+#include "engine/eager.h"
+#include "engine/handle.h"
+#include "engine/lease.h"
 #include "engine/operation.h"
+#include "platform/platform.h"
 #include "util/list.h"
 
 struct query_call {
     struct pawli_operation op;
     struct pawli_query query;
+    size_t index; /* the name of op.lock that a confirmation is inspecting */
 };
 
 static struct pawli_query *query_of(struct pawli_operation *op)
@@ -83,12 +91,12 @@ int pawl_inspect(struct pawl_client *client, const char *name, struct pawl_lock_
     if (rc == 0)
         *ret_info = take_info(op);
     pawli_operation_unref(op);
-    return rc;
+    return pawli_read_result(rc);
 }
 
 static void deliver_info(struct pawli_operation *op)
 {
-    op->cb.inspect(op->arg, pawli_operation_result(op), take_info(op));
+    op->cb.inspect(op->arg, pawli_read_result(pawli_operation_result(op)), take_info(op));
 }
 
 int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspect_cb cb, void *arg)
@@ -104,8 +112,106 @@ int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspec
     op->deliver = deliver_info;
     op->cb.inspect = cb;
     op->arg = arg;
-    pawli_client_post(client, &op->start);
+    pawli_operation_start(op);
     return 0;
+}
+
+/* ---- Confirm ---- */
+
+static bool may_be_held(const struct pawl_lock_info *info, uint64_t token)
+{
+    for (size_t i = 0; i < info->holders_len; i++)
+        if (info->holders[i]->token == token)
+            return !info->holders[i]->in_transaction;
+    return info->n_holders > info->holders_len;
+}
+
+static int confirm_next_name(struct pawli_operation *op)
+{
+    struct query_call *call = PAWLI_CONTAINER(op, struct query_call, op);
+
+    call->query.name = op->lock->parts[call->index]->hold.name;
+    return start_query(op);
+}
+
+static void on_name_inspected(struct pawli_query *query, int result, const char *detail)
+{
+    struct query_call *call = PAWLI_CONTAINER(query, struct query_call, query);
+    const struct pawl_lock *lock = call->op.lock;
+
+    if (result == 0 && !may_be_held(query->info, lock->parts[call->index]->lease->token))
+        result = PAWL_ENOTLOCKED;
+    pawl_lock_info_free(take_info(&call->op));
+    if (result == 0 && ++call->index < lock->n_parts) {
+        call->op.deadline_ns = pawli_client_request_deadline_ns(lock->client);
+        result = confirm_next_name(&call->op);
+        if (result == 0)
+            return;
+    }
+    pawli_operation_end(&call->op, result, detail);
+}
+
+static void confirm_cleanup(struct pawli_operation *op)
+{
+    pawli_handle_unref(op->lock);
+}
+
+static int confirm_new(struct pawl_lock *lock, struct pawli_operation **ret_op)
+{
+    struct query_call *call;
+    int rc = pawli_handle_check(lock);
+
+    if (rc < 0)
+        return rc;
+    call = pawli_operation_new(lock->client, sizeof *call, confirm_next_name, confirm_cleanup);
+    if (call == NULL)
+        return PAWL_ENOMEM;
+    call->query = (struct pawli_query){ .kind = PAWLI_QUERY_INSPECT, .done = on_name_inspected };
+    call->op.lock = pawli_handle_ref(lock);
+    *ret_op = &call->op;
+    return 0;
+}
+
+int pawl_lock_confirm(struct pawl_lock *lock)
+{
+    struct pawli_operation *op;
+    int rc = confirm_new(lock, &op);
+
+    return rc < 0 ? rc : pawli_operation_run(op, pawli_client_request_deadline_ns(lock->client));
+}
+
+int pawl_lock_confirm_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
+{
+    struct pawli_operation *op;
+    int rc;
+
+    if (cb == NULL)
+        return pawli_fail(PAWL_EINVAL, "cb is NULL");
+    rc = confirm_new(lock, &op);
+    if (rc == 0)
+        pawli_operation_post(op, pawli_operation_deliver_result, cb, arg);
+    return rc;
+}
+
+/* ---- Reject ---- */
+
+static int start_reject(struct pawli_operation *op)
+{
+    pawli_handles_reject(op->client, query_of(op)->name, query_of(op)->token);
+    pawli_operation_end(op, 0, NULL);
+    return 0;
+}
+
+int pawl_reject(struct pawl_client *client, const char *name, uint64_t token)
+{
+    struct pawli_operation *op;
+    int rc = query_new(client, PAWLI_QUERY_REVOKE, name, &op);
+
+    if (rc < 0)
+        return rc;
+    op->request = start_reject;
+    query_of(op)->token = token;
+    return pawli_operation_run(op, PAWLI_NEVER);
 }
 
 /* ---- Force-release ---- */

@@ -34,7 +34,7 @@ struct pawli_admin {
     char detail[256]; /* Becomes pawl_error_detail() if the backend function fails. */
 };
 
-/* A search for lock names, for pawl_list(). The backend only reports candidate names. pawl_list()
+/* A search for lock names, for pawl_list(). The backend reports candidate names. pawl_list()
  * inspects them, and drops duplicates and keys that are not locks. */
 struct pawli_scan {
     const char *pattern;  /* A glob for the lock names, without the client's prefix. */
@@ -45,6 +45,10 @@ struct pawli_scan {
     /* The backend calls this for each matching name, without the client's prefix. It may block. If
      * it returns an error, the backend must end the scan. It is NULL in find_traces. */
     int (*add)(struct pawli_scan *scan, const char *name, size_t len);
+    /* Replaces `add` for a name whose wait queue the backend has searched for, and not found. */
+    int (*add_without_waiters)(struct pawli_scan *scan, const char *name, size_t len);
+    /* Replaces `add` for a lock that the backend has read itself. Always takes over @info. */
+    int (*add_info)(struct pawli_scan *scan, struct pawl_lock_info *info);
     enum pawl_traces traces; /* The result of find_traces. PAWL_TRACES_NONE at its start. */
 };
 

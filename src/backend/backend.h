@@ -43,9 +43,13 @@ struct pawli_store {
     unsigned capabilities;
     size_t hold_size;     /* size of the backend's struct that begins with struct pawli_hold */
     int64_t max_lease_ms; /* the longest lease allowed, from recovery_period; 0: no limit */
+    /* If not 0, the store may evict the lease of a crashed holder after this time. The engine then
+     * stores a longer minimum hold at once, even if the lease would cover it. */
+    int64_t crash_cover_ms;
     /* If set, the engine delays renewals longer, to form larger batches. */
     bool has_costly_renewals;
     bool reorders_acquires; /* concurrent acquires may join the wait queue out of order */
+    bool blocks_loop;       /* requests do disk I/O on the event loop */
 };
 
 /* What the engine provides to a store. Valid until close returns. */
@@ -125,6 +129,9 @@ struct pawli_hold {
     int64_t max_lifetime_ms;
     /* Set before detach: when the lease ends at the latest, or 0 if the lock is lost. */
     int64_t detached_until_ns;
+    /* Set before detach if the application wants the lock to outlive this process, unlike one that
+     * is only left to expire when the client closes. */
+    bool outlives_client;
     int64_t started_ns;
     /* When the wait timeout expires, or PAWLI_NEVER. With try_once it equals attempt_until_ns.
      * pawli_wait_deadline_ns() combines the two into the time by which to report the result. */
@@ -195,6 +202,9 @@ struct pawli_renewal {
     int64_t valid_until_ns;
     uint64_t token;
     int64_t lease_ms; /* the requested lease; an extend may overwrite it with the granted one */
+    /* Lift the lock's maximum lifetime in the store before renewing it. The lock is kept beyond
+     * its maximum hold time, until somebody else wants it. */
+    bool lifts_lifetime;
     /* Reports the result: 0, PAWL_ELOST_*, or an error. The backend need not retry a failed
      * renewal, because the engine does. */
     void (*done)(struct pawli_renewal *renewal, int result, int64_t sent_ns, int64_t ttl_ms,
@@ -226,6 +236,8 @@ struct pawli_query {
     unsigned flags;
     /* Contact the store even if the holders are cached, to prove that the store is reachable. */
     bool needs_reply;
+    /* A scan has just found no waiters, so an inspection may skip an expensive search for them. */
+    bool expects_no_waiters;
     struct pawl_lock_info *info; /* the result of an inspection; the caller frees it */
     void (*done)(struct pawli_query *query, int result, const char *detail);
 };

@@ -56,6 +56,9 @@ static int64_t local_deadline_ns(const struct pawli_lease_fsm *fsm, int64_t sent
 {
     int64_t until_ns = pawli_valid_until_ns(sent_ns, fsm->lease_ms, ttl_ms);
 
+    /* A limit that has moved can move again, so it must not shorten what the store confirmed. */
+    if (fsm->has_moved_limit && fsm->state == PAWLI_LEASE_HELD)
+        return until_ns;
     return earlier(until_ns, grace_end_ns(fsm));
 }
 
@@ -217,6 +220,17 @@ static void on_changed(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm
     }
 }
 
+static void on_limit_moved(struct pawli_lease_fsm *fsm, const struct pawli_lease_fsm_event *ev)
+{
+    if (fsm->state != PAWLI_LEASE_HELD)
+        return;
+    /* The original limit may have shortened the last renewal, so that the next would be late. */
+    if (!fsm->has_moved_limit && fsm->renew_on)
+        fsm->renew_at_ns = earlier(fsm->renew_at_ns, fsm->valid_until_ns - lease_ns(fsm) / 2);
+    fsm->has_moved_limit = true;
+    fsm->max_hold_end_ns = ev->max_hold_end_ns;
+}
+
 /* ---- Deadlines ---- */
 
 /* Returns the time from which renewal counts as failing: now if the last renewal failed, a sixth of
@@ -268,6 +282,7 @@ static void check_held_deadlines(struct pawli_lease_fsm *fsm, int64_t now_ns, bo
      * maximum hold first, so that the holder gets EXPIRING and the right reason. */
     if (now_ns >= fsm->max_hold_end_ns && fsm->max_hold_end_ns <= fsm->valid_until_ns) {
         set_state(fsm, PAWLI_LEASE_EXPIRING);
+        fsm->valid_until_ns = earlier(fsm->valid_until_ns, grace_end_ns(fsm));
         fx->notify_expiring = true;
         return;
     }
@@ -326,6 +341,9 @@ static void apply_event(struct pawli_lease_fsm *fsm, const struct pawli_lease_fs
         break;
     case PAWLI_LEASE_RELEASE: /* model: watchdog/release */
         set_state(fsm, PAWLI_LEASE_RELEASING);
+        break;
+    case PAWLI_LEASE_LIMIT_MOVED:
+        on_limit_moved(fsm, ev);
         break;
     }
 }

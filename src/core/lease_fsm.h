@@ -36,7 +36,10 @@ enum pawli_lease_fsm_event_kind {
     PAWLI_LEASE_RELEASE, /* the release of the last handle begins */
     /* A loss was already recorded, as by pawl_lock_check() on an application thread. The event's
      * code is the PAWL_ELOST_* reason. */
-    PAWLI_LEASE_LOST
+    PAWLI_LEASE_LOST,
+    /* The maximum hold time now ends at the event's max_hold_end_ns, which may be PAWLI_NEVER or
+     * the present. It is ignored once the lock is expiring. See pawl_lock_keep(). */
+    PAWLI_LEASE_LIMIT_MOVED
 };
 
 struct pawli_lease_fsm_event {
@@ -46,6 +49,7 @@ struct pawli_lease_fsm_event {
     int64_t ttl_ms;
     int64_t lease_ms;
     int64_t clock_step_ms; /* how far the store's clock has jumped forward */
+    int64_t max_hold_end_ns;
     int code;
     bool renew;
     /* Replace the deadline even if the new one is earlier. Set after the machine was frozen: the
@@ -69,7 +73,7 @@ struct pawli_lease_fsm {
     int64_t lease_ms;
     int64_t grace_ms; /* the grace period, capped at a third of the initial lease */
     /* The local deadline, at which the lock counts as lost. It only moves later, except after a
-     * clock jump. */
+     * clock jump, or when the maximum hold time is moved to the present. */
     int64_t valid_until_ns;
     /* How much was subtracted from valid_until_ns since the last successful renewal, because the
      * store's clock jumped forward. */
@@ -79,7 +83,8 @@ struct pawli_lease_fsm {
     int64_t last_renewed_ns;  /* when the last request that confirmed the lease was sent */
     int64_t renew_started_ns; /* start of the renewal in flight */
     bool renew_on;
-    bool renewing; /* a renewal is in flight */
+    bool has_moved_limit; /* PAWLI_LEASE_LIMIT_MOVED has changed max_hold_end_ns */
+    bool renewing;        /* a renewal is in flight */
     /* The store reconnected while a renewal was in flight. If that renewal fails, retry it without
      * backoff. */
     bool retry_now;

@@ -3,6 +3,7 @@
 
 #include <stdarg.h>
 #include <stdio.h>
+#include <string.h>
 
 #include <pawl.h>
 
@@ -52,7 +53,7 @@ enum pawl_class pawl_result_class(int result)
 
 int pawl_is_lost(int result)
 {
-    return result <= PAWL_ELOST_TAKEN && result >= PAWL_ELOST_REVOKED;
+    return result <= PAWL_ELOST_TAKEN && result >= PAWL_ELOST_FENCED;
 }
 
 static _Thread_local char last_detail[PAWLI_DETAIL_LEN];
@@ -71,6 +72,15 @@ int pawli_status(int rc)
     if (rc != 0)
         pawli_set_detail("%s", pawl_strerror(rc));
     return rc;
+}
+
+int pawli_read_result(int rc)
+{
+    int result = rc == PAWL_EPARTIAL ? PAWL_ESERVER : PAWL_ECONNECT;
+
+    if (pawl_result_class(rc) != PAWL_CLASS_INDETERMINATE)
+        return rc;
+    return strcmp(last_detail, pawl_strerror(rc)) == 0 ? pawli_status(result) : result;
 }
 
 const char *pawl_error_detail(void)

@@ -27,6 +27,10 @@ void pawli_set_detail(const char *format, ...) __attribute__((format(printf, 1, 
  * the caller does not see the detail of an earlier error. */
 int pawli_status(int rc);
 
+/* Converts the result @rc of a call that only reads, after pawl_error_detail() has been set. A read
+ * has no effect, so its failure must not say that the request may have been executed. */
+int pawli_read_result(int rc);
+
 /* pawli_fail() and pawli_fail_text() set pawl_error_detail() and return @rc. They are defined in
  * the header so that static analyzers can see the returned value. */
 #define pawli_fail(rc, ...) (pawli_set_detail(__VA_ARGS__), (rc))

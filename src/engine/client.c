@@ -294,6 +294,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
     client->capabilities = client->store->capabilities;
     client->hold_size = client->store->hold_size;
     client->max_lease_ms = client->store->max_lease_ms;
+    client->eager.is_on = (client->opts.flags & PAWL_EAGER) != 0 && !client->store->blocks_loop;
     pawli_loop_on_flush(client->loop, on_flush, client);
     pawli_loop_on_post(client->loop, on_post, client);
     return pawli_url_check_unused(url);

@@ -81,6 +81,7 @@ int pawli_client_new(const struct pawl_client_options *opts, struct pawl_client 
     pawli_list_init(&client->active_parts);
     pawli_list_init(&client->leases);
     pawli_list_init(&client->renewals_due);
+    pawli_list_init(&client->contentions);
     pawli_list_init(&client->ready_calls);
 #define COPY(member, is_path) copied &= copy_option(&client->opts.member, is_path);
     STRING_OPTIONS(COPY)

@@ -53,10 +53,28 @@ struct pawli_operation {
         pawl_done_cb done;
         pawl_inspect_cb inspect;
     } cb;
-    struct pawl_lock *lock; /* an extend's reference to its handle, until `deliver` has run */
+    struct pawl_lock *lock; /* the reference of an extend or a confirmation to its handle */
     struct pawli_list link; /* in completions.ready, while the callback waits to be run */
     uint64_t id;            /* for pawl_cancel(); 0: none */
     struct pawli_map_node by_id;
+    struct {
+        void (*deliver)(struct pawli_operation *op); /* the call's own; NULL if it is not eager */
+        int64_t began_ns;
+        int64_t finished_ns;
+        bool is_lone; /* it began soon after the last call had ended, and no other was pending */
+        /* The caller waits to run the callback itself. Guarded by completions.mutex. */
+        bool is_awaited;
+    } eager;
+};
+
+/* The recent asynchronous calls of a client with PAWL_EAGER. See engine/eager.c. These figures only
+ * steer a choice between two correct ways, so a race between threads does no harm. */
+struct pawli_eager {
+    bool is_on;
+    atomic_uint n_pending; /* calls whose callback has not returned */
+    atomic_uint n_quick;   /* successive lone calls that took less than the budget */
+    _Atomic int64_t last_ended_ns;
+    _Atomic int64_t turn_ends_ns; /* when a result must go through the queue again */
 };
 
 /* The finished asynchronous calls whose callbacks wait for pawl_client_dispatch(). */
@@ -104,6 +122,7 @@ struct pawl_client {
     struct pawli_loop *loop;
     struct pawli_runner runner;
     struct pawli_completions completions;
+    struct pawli_eager eager;
     struct pawli_callback_thread event_thread; /* started by the first lock with a callback */
     struct pawli_logger logger;
     struct pawli_stats stats;
@@ -142,6 +161,8 @@ struct pawl_client {
     struct pawli_list leases;      /* leases that have not ended */
     struct pawli_map lease_table;  /* the entries of `leases`, indexed by name and owner */
     struct pawli_list renewals_due;
+    struct pawli_list contentions; /* the locks that are polled for waiters; see contention.h */
+    int64_t n_contentions;
     struct pawli_list ready_calls;
     uint64_t jitter_seed;
 };

@@ -22,6 +22,7 @@
 #include "core/validity.h"
 #include "core/wait_policy.h"
 #include "engine/admission.h"
+#include "engine/contention.h"
 #include "engine/context.h"
 #include "engine/lease.h"
 #include "engine/min_hold.h"
@@ -63,6 +64,12 @@ void pawli_handle_unref(struct pawl_lock *lock)
         pawli_part_unref(lock->parts[i]);
     pawli_client_unref(lock->client);
     free(lock);
+}
+
+int pawli_handle_check(const struct pawl_lock *lock)
+{
+    return lock == NULL ? pawli_fail(PAWL_EINVAL, "lock is NULL")
+                        : pawli_client_check(lock->client);
 }
 
 static bool is_held(const struct pawli_part *part)
@@ -120,6 +127,29 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
         if ((lock->n_at_risk > 0) != was_lock_at_risk)
             pawli_events_add(&lock->events, event, result);
     }
+}
+
+static void reject_lease(struct pawli_lease *lease)
+{
+    if (atomic_load(&lease->lost) != 0 || atomic_exchange(&lease->is_rejected, true))
+        return;
+    FOR_EACH (struct pawli_part, part, &lease->parts, lease_link) {
+        struct pawl_lock *lock = part->handle;
+
+        on_part_event(part, PAWL_EVENT_LOST, PAWL_ELOST_FENCED);
+        /* A multi-key lock can have re-entered the holders of its other names. They would catch the
+         * error of its work, pass their own check, and commit. */
+        for (size_t i = 0; !lock->acquire.is_running && i < lock->n_parts; i++)
+            reject_lease(lock->parts[i]->lease);
+    }
+}
+
+void pawli_handles_reject(struct pawl_client *client, const struct pawli_name *name, uint64_t token)
+{
+    FOR_EACH (struct pawli_lease, lease, &client->leases, link)
+        if (lease->token == token &&
+            pawli_name_equal(pawli_part_at(lease->parts.next)->hold.name, name))
+            reject_lease(lease);
 }
 
 /* ---- Release ---- */
@@ -286,6 +316,8 @@ static void release_part(struct pawli_part *part, bool caller_waiting)
     bool last = pawli_lease_leave(part);
     int lost = atomic_load(&part->lease->lost);
 
+    if (atomic_load(&part->lease->is_rejected))
+        part->handle->release.result = PAWL_ELOST_FENCED;
     if (lost != 0 || client->stopped) {
         if (last)
             pawli_part_release_hold(stored, lost);
@@ -397,6 +429,7 @@ static void start_detach(struct pawli_task *task)
             continue;
         last = pawli_lease_leave(part);
         part->stored->detached = true;
+        part->stored->hold.outlives_client = !lock->client->detach_at_close;
         if (last)
             pawli_part_release_hold(part->stored, 0);
     }
@@ -468,6 +501,33 @@ int pawli_handle_detach_alone(struct pawl_lock *lock)
         return PAWL_ENOMEM;
     op->arg = lock;
     return pawli_operation_run(op, PAWLI_NEVER);
+}
+
+/* ---- Keep ---- */
+
+static void start_keep(struct pawli_task *task)
+{
+    struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, keep_task);
+    const struct pawl_client *client = lock->client;
+    int64_t lease_ms = 0;
+
+    /* A short maximum hold time also shortens the default lease. If the lock kept that lease for
+     * minutes, one slow renewal would lose it. */
+    if (lock->has_default_lease && (client->capabilities & PAWL_CAP_EXTEND) != 0)
+        lease_ms = client->opts.lease_ms;
+    if (client->max_lease_ms != 0)
+        lease_ms = MIN(lease_ms, client->max_lease_ms);
+    for (size_t i = 0; i < lock->n_parts; i++)
+        pawli_lease_keep(lock->parts[i], lease_ms);
+    pawli_handle_unref(lock);
+}
+
+void pawli_handle_keep(struct pawl_lock *lock)
+{
+    if (atomic_exchange(&lock->is_kept, true))
+        return;
+    lock->keep_task.run = start_keep;
+    pawli_client_post(lock->client, &pawli_handle_ref(lock)->keep_task);
 }
 
 /* ---- Acquire ---- */
@@ -724,6 +784,8 @@ static void on_acquired(struct pawli_hold *hold, int result, const struct pawli_
     if (result == PAWL_EINDETERMINATE && (detail == NULL || detail[0] == '\0'))
         detail =
             "the store is slow or unreachable; if it is slow, raise the wait timeout or command_timeout";
+    if (result == PAWL_EBUSY)
+        pawli_contention_record_busy(part->client, hold->name);
     pawli_admission_leave(&part->admission, result, detail);
     part->state = PAWLI_HOLD_ENDING;
     if (grant != NULL)

@@ -25,6 +25,10 @@ struct pawl_lock {
      * handle cannot be released twice. */
     atomic_bool released;
     _Atomic struct pawli_wakeup wakeup; /* the descriptor of pawl_lock_fd(), or PAWLI_NO_WAKEUP */
+    /* pawl_lock_keep() was called. Only the thread that sets this flag posts keep_task. */
+    atomic_bool is_kept;
+    struct pawli_task keep_task;
+    bool has_default_lease; /* the application has not chosen the lease */
     struct pawli_events events;
     struct pawli_operation acquire_op;
     struct pawli_operation release_op; /* embedded, so that releasing needs no memory */
@@ -77,6 +81,8 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
                      const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 struct pawl_lock *pawli_handle_ref(struct pawl_lock *lock);
 void pawli_handle_unref(struct pawl_lock *lock);
+/* Checks that a public call may use @lock, as pawli_client_check() does for a client. */
+int pawli_handle_check(const struct pawl_lock *lock);
 /* Returns the latest time at which the acquire of this name ends, or PAWLI_NEVER: its wait timeout,
  * or the time limit of one full attempt if that is later. */
 int64_t pawli_part_result_deadline_ns(const struct pawli_part *part);
@@ -90,8 +96,14 @@ struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool det
  * error detail. */
 int pawli_handle_detach_alone(struct pawl_lock *lock);
 
+/* Implements pawl_lock_keep(). */
+void pawli_handle_keep(struct pawl_lock *lock);
+
 /* ---- Functions that must run on the event loop ---- */
 
+/* Implements pawl_reject(). */
+void pawli_handles_reject(struct pawl_client *client, const struct pawli_name *name,
+                          uint64_t token);
 /* Requests one name of a multi-key acquire. The whole acquire can succeed or fail before this call
  * returns. */
 void pawli_part_request(struct pawli_part *part);

@@ -18,6 +18,7 @@
 #include "core/lock_name.h"
 #include "core/result.h"
 #include "core/validity.h"
+#include "engine/contention.h"
 #include "engine/context.h"
 #include "engine/operation.h"
 #include "net/loop.h"
@@ -123,6 +124,7 @@ static void lease_end(struct pawli_lease *lease)
     pawli_list_remove(&lease->due_link);
     pawli_loop_timer_clear(client->loop, &lease->timer);
     pawli_loop_timer_clear(client->loop, &lease->count_timer);
+    pawli_contention_stop(&lease->keep.contention);
     client->stats.held--;
     if (pawli_list_empty(&client->leases))
         client->store_opts.command_timeout_ms = client->opts.command_timeout_ms;
@@ -610,11 +612,14 @@ static struct pawli_renewal prepare_renewal(struct pawli_part *part, int64_t lea
     int64_t freeze_ns = frozen_ns(lease, pawli_boot_ns());
 
     lease->requested_until_ns = MAX(lease->requested_until_ns, until_ns);
+    if (lease->fsm.has_moved_limit && until_ns > lease->keep.limit_ns)
+        lease->keep.lifts_lifetime = true;
     return (struct pawli_renewal){ .hold = &part->stored->hold,
                                    .holds = &lease->holds,
                                    .valid_until_ns = lease->fsm.valid_until_ns - freeze_ns,
                                    .token = lease->token,
-                                   .lease_ms = lease_ms };
+                                   .lease_ms = lease_ms,
+                                   .lifts_lifetime = lease->keep.lifts_lifetime };
 }
 
 void pawli_leases_send_renewals(struct pawl_client *client)
@@ -640,7 +645,7 @@ void pawli_leases_send_renewals(struct pawl_client *client)
 
 /* Returns the event that sets a shared lease to what its handles need, leaving out @except. The
  * lease gets the longest length that any handle has, and is renewed unless all have
- * PAWL_NO_RENEW.
+ * PAWL_NO_RENEW and are still working.
  *
  * When a handle leaves, the others cannot need more than the lease has. The search then ends once
  * they need that much, so that a release does not cost more with each level of re-entry. */
@@ -653,7 +658,9 @@ static struct pawli_lease_fsm_event combine_parts(struct pawli_lease *lease,
         if (part == except)
             continue;
         event.lease_ms = MAX(event.lease_ms, part->lease_ms);
-        if ((part->hold.flags & PAWL_NO_RENEW) == 0)
+        if (lease->keep.is_overdue)
+            event.lease_ms = MAX(event.lease_ms, lease->keep.lease_ms);
+        if ((part->hold.flags & PAWL_NO_RENEW) == 0 || part->is_kept)
             event.renew = true;
         if (except != NULL && event.lease_ms == lease->fsm.lease_ms &&
             event.renew == lease->fsm.renew_on)
@@ -673,6 +680,66 @@ static void apply_extension(struct pawli_lease *lease, int64_t sent_ns, int64_t 
     lease_step(lease, event);
 }
 
+/* Lets the maximum hold time count from @start_ns, or with PAWLI_NEVER suspends it. */
+static void restart_max_hold(struct pawli_lease *lease, int64_t start_ns)
+{
+    int64_t max_hold_ns = lease->max_hold_ms * PAWLI_NS_PER_MS;
+
+    lease->warn_ns = pawli_add_ns(start_ns, max_hold_ns / 3 * 2);
+    lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LIMIT_MOVED,
+                                                      .max_hold_end_ns =
+                                                          pawli_add_ns(start_ns, max_hold_ns) });
+}
+
+static void on_contention(struct pawli_contention *contention, bool is_contended)
+{
+    struct pawli_lease *lease = PAWLI_CONTAINER(contention, struct pawli_lease, keep.contention);
+
+    if (is_contended) {
+        lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LIMIT_MOVED,
+                                                          .max_hold_end_ns = pawli_boot_ns() });
+    } else if (!lease->keep.is_overdue) {
+        lease->keep.is_overdue = true;
+        lease_step(lease, combine_parts(lease, NULL));
+    }
+}
+
+/* Adds @change, 1 or -1, to the number of parts whose work has not ended. Without such a part, the
+ * maximum hold time is suspended until somebody waits. The next re-entry restarts it. */
+static void count_working(struct pawli_lease *lease, int change)
+{
+    bool was_kept = lease->keep.n_working == 0;
+
+    lease->keep.n_working += change;
+    if (!pawli_lease_is_live(lease) || lease->fsm.state != PAWLI_LEASE_HELD ||
+        lease->keep.limit_ns == PAWLI_NEVER || (!was_kept && lease->keep.n_working > 0))
+        return;
+    if (!lease->fsm.has_moved_limit) {
+        lease->keep.contention = (struct pawli_contention){
+            .client = lease->client,
+            .report = on_contention,
+            .timeout_ms = MAX(lease->fsm.lease_ms, lease->keep.lease_ms),
+        };
+        pawli_contention_start(&lease->keep.contention, first_part(lease)->hold.name,
+                               lease->keep.limit_ns);
+    }
+    restart_max_hold(lease, was_kept ? pawli_boot_ns() : PAWLI_NEVER);
+}
+
+void pawli_lease_keep(struct pawli_part *part, int64_t lease_ms)
+{
+    struct pawli_lease *lease = part->lease;
+
+    if (pawli_list_empty(&part->lease_link))
+        return;
+    part->is_kept = true;
+    if (part == first_part(lease))
+        lease->keep.lease_ms = lease_ms;
+    if (!lease->fsm.renew_on)
+        lease_step(lease, combine_parts(lease, NULL));
+    count_working(lease, -1);
+}
+
 /* Creates the lease for a new grant, or returns NULL if there is no memory. Its reference count is
  * 0, so the caller must add a part at once, which keeps it allocated. */
 static struct pawli_lease *lease_new(const struct pawli_part *part, const struct pawli_grant *grant)
@@ -688,6 +755,7 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
                                    .max_hold_ms = part->max_hold_ms,
                                    .granted_ns = grant->sent_ns,
                                    .warn_ns = PAWLI_NEVER,
+                                   .keep.n_working = 1,
                                    .failure.mutex = PAWLI_MUTEX_INIT,
                                    .timer.fire = on_timer,
                                    .count_timer.fire = on_count_timer,
@@ -708,6 +776,7 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
                          &backoff);
     if (part->max_hold_ms != PAWL_UNLIMITED)
         lease->warn_ns = grant->sent_ns + part->max_hold_ms * PAWLI_NS_PER_MS / 3 * 2;
+    lease->keep.limit_ns = lease->fsm.max_hold_end_ns;
     (void)record_confirmation(lease, grant->sent_ns);
     publish_state(lease);
     return lease;
@@ -744,6 +813,7 @@ int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant)
         if (lease->fsm.state == PAWLI_LEASE_EXPIRING)
             part->notify(part, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
         apply_extension(lease, grant->sent_ns, grant->ttl_ms);
+        count_working(lease, 1);
         return 0;
     }
     /* A re-entry would have kept the fencing token. A new token means that the store no longer had
@@ -799,7 +869,8 @@ bool pawli_lease_nest(struct pawli_part *part)
 {
     struct pawli_lease *lease = pawli_lease_find(part);
 
-    if (lease == NULL || !can_share_hold(part) || !is_healthy(lease))
+    /* A re-entry into a rejected lease fails when it is delivered, so it needs no request. */
+    if (lease == NULL || !can_share_hold(part) || !(is_healthy(lease) || lease->is_rejected))
         return false;
     FOR_EACH (struct pawli_part, outer, &lease->parts, lease_link) {
         if (!can_nest_in(outer, part))
@@ -810,6 +881,7 @@ bool pawli_lease_nest(struct pawli_part *part)
         part->lease_ms = outer->lease_ms;
         add_part(lease, part);
         change_count(part->stored, 1);
+        count_working(lease, 1);
         return true;
     }
     return false;
@@ -825,6 +897,8 @@ bool pawli_lease_leave(struct pawli_part *part)
     /* Run the state machine before removing the part. Another thread may have recorded a loss that
      * the loop has not reported yet, and this part's handle must get that event. */
     lease_step(part->lease, event);
+    if (!part->is_kept)
+        count_working(part->lease, -1);
     if (last)
         pawli_list_remove(&part->stored->hold.link);
     else
@@ -946,7 +1020,7 @@ int64_t pawli_lease_remaining_ns(const struct pawli_lease *lease)
 
 int pawli_lease_check(struct pawli_lease *lease)
 {
-    int lost = atomic_load(&lease->lost);
+    int lost = pawli_lease_loss(lease);
     const char *doubt;
     int64_t left_ns, freeze_ns;
 

@@ -18,6 +18,7 @@
 #include "backend/backend.h"
 #include "core/lease_fsm.h"
 #include "engine/admission.h"
+#include "engine/contention.h"
 #include "engine/context.h"
 #include "engine/operation.h"
 #include "net/loop.h"
@@ -71,6 +72,7 @@ struct pawli_part {
     /* A handle that shares this part's hold was detached, so the hold must be left in the store and
      * not released. */
     bool detached;
+    bool is_kept;   /* its work has ended: see pawl_lock_keep() */
     bool waited;    /* the acquire found the lock busy in the store */
     bool reentered; /* the owner already held the lock when this part acquired it */
     bool at_risk;   /* got PAWL_EVENT_AT_RISK, and no PAWL_EVENT_RECOVERED yet */
@@ -109,6 +111,8 @@ struct pawli_lease {
      * frozen. */
     _Atomic int64_t freeze_threshold_ns;
     _Atomic int lost; /* 0 or PAWL_ELOST_*; the first thread to notice sets it */
+    /* pawl_reject() was called. The handles report a loss, but the lease goes on. */
+    atomic_bool is_rejected;
     _Atomic int hold_count;
     atomic_bool expiring;
     atomic_bool failing; /* the last renewal failed or has no reply yet */
@@ -157,6 +161,17 @@ struct pawli_lease {
      * does not count in the statistics of hold times. */
     bool was_used;
     bool loss_notified;
+    /* The state for pawl_lock_keep(). docs/engine.md, "Kept leases", has the rules. */
+    struct {
+        int n_working;    /* the parts that are not kept */
+        int64_t limit_ns; /* the original end of the maximum hold time, or PAWLI_NEVER */
+        /* The lease that the acquire would have had without a short maximum hold time, or 0. It
+         * applies once is_overdue is set. */
+        int64_t lease_ms;
+        bool is_overdue;     /* limit_ns has passed, and the store has shown no waiter */
+        bool lifts_lifetime; /* renewals remove the store's limit: see struct pawli_renewal */
+        struct pawli_contention contention;
+    } keep;
 };
 
 /* ---- Functions that any thread may call ---- */
@@ -173,6 +188,12 @@ static inline struct pawli_part *pawli_part_at(struct pawli_list *link)
 
 struct pawli_part *pawli_part_ref(struct pawli_part *part);
 void pawli_part_unref(struct pawli_part *part);
+
+/* Returns the PAWL_ELOST_* reason that the lease's handles report, or 0 if none is recorded. */
+static inline int pawli_lease_loss(const struct pawli_lease *lease)
+{
+    return atomic_load(&lease->is_rejected) ? PAWL_ELOST_FENCED : atomic_load(&lease->lost);
+}
 
 /* Checks whether the lease is still held. Returns 0, PAWL_EXPIRING, PAWL_EUNCONFIRMED or
  * PAWL_ELOST_*. It reads the clock itself, so it detects an expiry even if the event loop is
@@ -209,6 +230,9 @@ bool pawli_lease_nest(struct pawli_part *part);
 /* Removes a part from its lease, which ends with its last part. Returns true if no other part
  * shares the same hold, so that the caller must release the hold in the store. */
 bool pawli_lease_leave(struct pawli_part *part);
+/* Records that the work under a part has ended. If the lease outlasts its maximum hold time, it is
+ * lengthened to @lease_ms, which may be 0. */
+void pawli_lease_keep(struct pawli_part *part, int64_t lease_ms);
 /* Renews the lease now, to find out whether it still exists. */
 void pawli_lease_revalidate(struct pawli_lease *lease);
 /* Records a loss of the part's lease that the store reported, unless one is already recorded. */

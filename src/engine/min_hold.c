@@ -21,8 +21,11 @@ struct request {
 
 bool pawli_min_hold_outlasts_lease(const struct pawli_part *part)
 {
-    return part->hold.min_hold_ms > 0 &&
-           part->hold.min_hold_ms * PAWLI_NS_PER_MS > pawli_lease_remaining_ns(part->lease);
+    int64_t min_hold_ms = part->hold.min_hold_ms, cover_ms = part->client->store->crash_cover_ms;
+
+    return min_hold_ms > 0 &&
+           ((cover_ms != 0 && min_hold_ms > cover_ms) ||
+            min_hold_ms * PAWLI_NS_PER_MS > pawli_lease_remaining_ns(part->lease));
 }
 
 /* The lease keeps the deadline of its grant, which is a moment earlier than that of this reply. */
@@ -65,6 +68,7 @@ void pawli_min_hold_store(struct pawli_part *part,
                                 .valid_until_ns = pawli_boot_ns() + pawli_lease_remaining_ns(lease),
                                 .token = lease->token,
                                 .lease_ms = part->lease_ms,
+                                .lifts_lifetime = lease->keep.lifts_lifetime,
                                 .done = on_reply };
     /* If this request takes effect but its reply is lost, the acquire fails. Only the release then
      * removes the minimum hold, so it must be retried for that long. */

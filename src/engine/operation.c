@@ -252,6 +252,12 @@ void pawli_operation_unref(struct pawli_operation *op)
     }
 }
 
+void pawli_operation_queue_locked(struct pawli_operation *op)
+{
+    pawli_list_append(&op->client->completions.ready, &pawli_operation_ref(op)->link);
+    signal_locked(op->client);
+}
+
 bool pawli_operation_finish(struct pawli_operation *op, int result, const char *detail)
 {
     struct pawli_completions *queue = &op->client->completions;
@@ -267,10 +273,10 @@ bool pawli_operation_finish(struct pawli_operation *op, int result, const char *
     atomic_store_explicit(&op->done, true, memory_order_release);
     if (op->id != 0)
         pawli_map_remove(&queue->by_id, &op->by_id);
-    if (op->deliver != NULL) {
-        pawli_list_append(&queue->ready, &pawli_operation_ref(op)->link);
-        signal_locked(op->client);
-    }
+    if (op->eager.deliver != NULL)
+        op->eager.finished_ns = pawli_boot_ns();
+    if (op->deliver != NULL && !op->eager.is_awaited)
+        pawli_operation_queue_locked(op);
     pawli_mutex_unlock(&queue->mutex);
     if (op->blocking)
         pawli_cond_signal(&op->finished);
@@ -411,4 +417,9 @@ int pawli_operation_run(struct pawli_operation *op, int64_t deadline_ns)
     result = pawli_operation_result(op);
     pawli_operation_unref(op);
     return result;
+}
+
+void pawli_operation_deliver_result(struct pawli_operation *op)
+{
+    op->cb.done(op->arg, pawli_operation_result(op));
 }

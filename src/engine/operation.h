@@ -7,6 +7,8 @@
 #include <stddef.h>
 #include <stdint.h>
 
+#include <pawl.h>
+
 #include "engine/context.h"
 #include "net/loop.h"
 
@@ -28,8 +30,10 @@ void pawli_operation_unref(struct pawli_operation *op);
 
 /* Starts an operation, blocks until it has finished, and returns its result. The operation is
  * aborted shortly after @deadline_ns. It may be freed on return, so a caller that uses @op
- * afterwards needs its own reference. An asynchronous call posts op->start to the loop instead. */
+ * afterwards needs its own reference. For asynchronous calls, see engine/eager.h. */
 int pawli_operation_run(struct pawli_operation *op, int64_t deadline_ns);
+/* The usual @deliver for pawli_operation_post(): passes the result to cb unchanged. */
+void pawli_operation_deliver_result(struct pawli_operation *op);
 /* Gives the operation an id for pawl_cancel(). @ret_id may be NULL. Returns 0 or PAWL_ENOMEM. */
 int pawli_operation_assign_id(struct pawli_operation *op, uint64_t *ret_id);
 /* Ends the pending operation with this id with PAWL_ECANCELED. Returns false if there is none. */
@@ -37,6 +41,8 @@ bool pawli_operation_cancel(struct pawl_client *client, uint64_t id);
 
 /* Sets the result and notifies the caller. Returns false if there already is a result. */
 bool pawli_operation_finish(struct pawli_operation *op, int result, const char *detail);
+/* Queues the callback of a finished operation. The caller must hold completions.mutex. */
+void pawli_operation_queue_locked(struct pawli_operation *op);
 /* Finishes the operation and drops one reference. */
 void pawli_operation_end(struct pawli_operation *op, int result, const char *detail);
 /* Returns the result of a finished operation and sets pawl_error_detail() for this thread. */

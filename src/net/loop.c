@@ -4,6 +4,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 #include <stdlib.h>
+#include <string.h>
 
 #include <pawl.h>
 
@@ -16,6 +17,8 @@
 /* This many tasks wake even a corked loop, so that the store works on them while more are posted.
  */
 #define CORKED_TASKS_MAX 32
+/* A loop with more descriptors cannot be borrowed, because its thread polls a copy of them. */
+#define LENDABLE_WATCHES_MAX 32
 
 /* See pawli_loop_collect_tasks(). All zero if tasks are due at once. */
 struct collection {
@@ -29,6 +32,7 @@ struct pawli_loop {
     struct pawli_watch **watches; /* watches[i] belongs to fds[i] */
     size_t n_watches;
     size_t capacity;
+    size_t n_watch_changes;
     struct pawli_timers timers;
     struct pawli_wakeup wakeup;
     struct pawli_watch wake_watch;
@@ -43,7 +47,10 @@ struct pawli_loop {
     bool has_urgent_task;
     struct collection collection;
     int64_t corked_until_ns;
-    bool asleep;         /* the loop is blocked in poll, so a new task must signal `wakeup` */
+    /* Not 0 while the loop is blocked in poll, so that a new task must signal `wakeup`. */
+    int64_t asleep_until_ns;
+    bool is_lent; /* another thread is inside pawli_loop_borrow() */
+    struct pawli_cond returned;
     bool wake_requested; /* pawli_loop_wake() was called in this iteration */
     bool wake_signaled;  /* `wakeup` is already readable, and needs no second signal */
 };
@@ -67,6 +74,7 @@ int pawli_loop_new(struct pawli_loop **ret_loop)
     if (loop == NULL)
         return PAWL_ENOMEM;
     loop->mutex = (struct pawli_mutex)PAWLI_MUTEX_INIT;
+    pawli_cond_init(&loop->returned);
     loop->wakeup = PAWLI_NO_WAKEUP;
     loop->wake_watch.ready = wake_ready;
     pawli_list_init(&loop->tasks);
@@ -91,6 +99,7 @@ void pawli_loop_free(struct pawli_loop *loop)
     pawli_wakeup_close(loop->wakeup);
     free(loop->fds);
     free(loop->watches);
+    pawli_cond_destroy(&loop->returned);
     pawli_mutex_destroy(&loop->mutex);
     free(loop);
 }
@@ -125,6 +134,7 @@ int pawli_loop_watch(struct pawli_loop *loop, struct pawli_watch *watch, pawl_fd
     watch->slot = ++loop->n_watches;
     watch->fd = fd;
     watch->what = what;
+    loop->n_watch_changes++;
     return 0;
 }
 
@@ -141,15 +151,14 @@ void pawli_loop_unwatch(struct pawli_watch *watch)
     loop->watches[watch->slot - 1] = loop->watches[last];
     loop->watches[last]->slot = watch->slot;
     watch->slot = 0;
+    loop->n_watch_changes++;
 }
 
-/* Polls the descriptors and runs the callbacks of those that are ready. A callback may add and
- * remove watches. Removal only moves a watch to a lower slot, so going from the last slot to the
- * first skips none. */
-static void poll_watches(struct pawli_loop *loop, int64_t until_ns)
+/* Runs the callbacks of the descriptors that a poll has found ready. A callback may add and remove
+ * watches. Removal only moves a watch to a lower slot, so going from the last slot to the first
+ * skips none. */
+static void run_ready_watches(struct pawli_loop *loop)
 {
-    if (!pawli_poller_wait(&loop->poller, loop->fds, loop->n_watches, until_ns))
-        return;
     for (size_t i = loop->n_watches; i-- > 0;) {
         unsigned events = i < loop->n_watches ? (unsigned)loop->fds[i].revents : 0;
         unsigned ready = ((events & ~PAWLI_OUT) != 0 ? PAWLI_IN : 0) |
@@ -179,7 +188,7 @@ int64_t pawli_loop_next_timer_ns(const struct pawli_loop *loop)
 
 static void wake_locked(struct pawli_loop *loop)
 {
-    if (!loop->asleep || loop->wake_signaled)
+    if (loop->asleep_until_ns == 0 || loop->wake_signaled)
         return;
     loop->wake_signaled = true;
     pawli_wakeup_signal(loop->wakeup);
@@ -201,10 +210,10 @@ static bool has_due_tasks_locked(const struct pawli_loop *loop)
     return !pawli_list_empty(&loop->tasks) && (until_ns == 0 || pawli_boot_ns() >= until_ns);
 }
 
-/* Unlocks the mutex, and has a thread run the loop if tasks are due. */
-static void unlock_and_announce(struct pawli_loop *loop)
+/* Unlocks the mutex, and has a thread run the loop if tasks are due, unless @is_quiet. */
+static void unlock_and_announce(struct pawli_loop *loop, bool is_quiet)
 {
-    bool is_due = has_due_tasks_locked(loop);
+    bool is_due = !is_quiet && has_due_tasks_locked(loop);
 
     if (is_due)
         wake_locked(loop);
@@ -219,16 +228,16 @@ void pawli_loop_post(struct pawli_loop *loop, struct pawli_task *task)
     pawli_list_append(&loop->tasks, &task->link);
     loop->n_posted++;
     loop->has_urgent_task |= task->is_urgent;
-    unlock_and_announce(loop);
+    unlock_and_announce(loop, task->is_quiet);
 }
 
-void pawli_loop_cork(struct pawli_loop *loop, int64_t until_ns)
+void pawli_loop_cork(struct pawli_loop *loop, int64_t until_ns, bool is_quiet)
 {
     pawli_mutex_lock(&loop->mutex);
     loop->corked_until_ns = until_ns;
     if (until_ns != 0)
         wake_locked(loop); /* so that it sleeps no longer than until_ns */
-    unlock_and_announce(loop);
+    unlock_and_announce(loop, is_quiet);
 }
 
 void pawli_loop_cancel(struct pawli_loop *loop, struct pawli_task *task)
@@ -284,19 +293,16 @@ void pawli_loop_on_post(struct pawli_loop *loop, void (*posted)(void *arg), void
     loop->on_post_arg = arg;
 }
 
-/* Returns until when the loop may sleep, at most @until_ns, or 0 if it must not. */
-static int64_t prepare_to_block(struct pawli_loop *loop, int64_t until_ns)
+/* Returns until when the loop may sleep, at most @until_ns, or 0 if it must not. Call it after the
+ * flush, because a failed write can set new timers. */
+static int64_t sleep_limit_locked(const struct pawli_loop *loop, int64_t until_ns)
 {
-    int64_t now_ns = pawli_boot_ns(), collect_ns;
+    int64_t now_ns = pawli_boot_ns(), collect_ns = collect_until_ns_locked(loop);
 
-    pawli_mutex_lock(&loop->mutex);
-    collect_ns = collect_until_ns_locked(loop);
+    until_ns = MIN(until_ns, pawli_timers_next_ns(&loop->timers));
     if (collect_ns > now_ns || !pawli_list_empty(&loop->tasks))
         until_ns = MIN(until_ns, collect_ns);
-    loop->asleep = until_ns > now_ns && !loop->wake_requested;
-    until_ns = loop->asleep ? until_ns : 0;
-    pawli_mutex_unlock(&loop->mutex);
-    return until_ns;
+    return until_ns > now_ns ? until_ns : 0;
 }
 
 static void flush(struct pawli_loop *loop)
@@ -313,7 +319,8 @@ static void flush(struct pawli_loop *loop)
  * delay renewals, and would leave replies unread until a healthy connection times out. */
 static void serve_io_and_timers(struct pawli_loop *loop)
 {
-    poll_watches(loop, 0);
+    if (pawli_poller_wait(&loop->poller, loop->fds, loop->n_watches, 0))
+        run_ready_watches(loop);
     pawli_timers_run(&loop->timers, pawli_boot_ns());
     flush(loop);
 }
@@ -325,8 +332,7 @@ static void run_tasks(struct pawli_loop *loop)
 
     pawli_list_init(&tasks);
     pawli_mutex_lock(&loop->mutex);
-    loop->asleep = false;
-    loop->wake_requested = false;
+    loop->wake_requested &= loop->is_lent; /* it is meant for the thread in poll */
     pawli_list_splice(&tasks, &loop->tasks);
     loop->n_posted = 0;
     loop->has_urgent_task = false;
@@ -347,13 +353,67 @@ void pawli_loop_work(struct pawli_loop *loop)
     flush(loop);
 }
 
+/* Blocks in poll, and lends the loop meanwhile. Returns whether a descriptor is ready. */
+static bool poll_watches(struct pawli_loop *loop, int64_t until_ns)
+{
+    struct pawli_pollfd copy[LENDABLE_WATCHES_MAX + 1];
+    size_t n = loop->n_watches, n_changes = loop->n_watch_changes;
+    bool is_lendable = n <= LENDABLE_WATCHES_MAX, is_ready;
+    struct pawli_pollfd *fds = is_lendable ? memcpy(copy, loop->fds, n * sizeof *fds) : loop->fds;
+
+    pawli_mutex_lock(&loop->mutex);
+    until_ns = loop->wake_requested ? 0 : sleep_limit_locked(loop, until_ns);
+    loop->asleep_until_ns = until_ns;
+    pawli_mutex_unlock(&loop->mutex);
+
+    is_ready = pawli_poller_wait(&loop->poller, fds, n, until_ns);
+
+    pawli_mutex_lock(&loop->mutex);
+    loop->asleep_until_ns = 0;
+    while (loop->is_lent)
+        pawli_cond_wait(&loop->returned, &loop->mutex, PAWLI_NEVER);
+    pawli_mutex_unlock(&loop->mutex);
+    /* The results fit only the same watches. The next poll finds them again. */
+    if (!is_ready || loop->n_watch_changes != n_changes)
+        return false;
+    if (is_lendable)
+        memcpy(loop->fds, copy, n * sizeof *fds);
+    return true;
+}
+
 void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns)
 {
-    int64_t next_ns;
-
     flush(loop);
-    /* Read the next timer only after the flush, because a failed write can set new timers. */
-    next_ns = MIN(until_ns, pawli_timers_next_ns(&loop->timers));
-    poll_watches(loop, prepare_to_block(loop, next_ns));
+    if (poll_watches(loop, until_ns))
+        run_ready_watches(loop);
     pawli_loop_work(loop);
+}
+
+bool pawli_loop_borrow(struct pawli_loop *loop)
+{
+    bool is_asleep;
+    size_t n_changes;
+
+    pawli_mutex_lock(&loop->mutex);
+    is_asleep = loop->asleep_until_ns != 0;
+    /* A thread that has the loop already, or is about to wake, sees the new tasks by itself. */
+    if (!is_asleep || loop->is_lent || loop->wake_signaled || !has_due_tasks_locked(loop)) {
+        pawli_mutex_unlock(&loop->mutex);
+        return is_asleep;
+    }
+    n_changes = loop->n_watch_changes;
+    if (loop->n_watches <= LENDABLE_WATCHES_MAX) {
+        loop->is_lent = true;
+        pawli_mutex_unlock(&loop->mutex);
+        run_tasks(loop);
+        flush(loop);
+        pawli_mutex_lock(&loop->mutex);
+        loop->is_lent = false;
+        pawli_cond_signal(&loop->returned);
+    }
+    if (loop->n_watch_changes != n_changes ||
+        sleep_limit_locked(loop, PAWLI_NEVER) < loop->asleep_until_ns)
+        wake_locked(loop);
+    pawli_mutex_unlock(&loop->mutex);
+    return true;
 }

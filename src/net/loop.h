@@ -30,6 +30,7 @@ struct pawli_task {
     struct pawli_list link;
     void (*run)(struct pawli_task *task);
     bool is_urgent; /* wakes the loop even while it collects tasks or is corked */
+    bool is_quiet;  /* wakes no thread; the poster must call pawli_loop_borrow() or run the loop */
 };
 
 /* Creates an event loop. Returns 0, PAWL_ENOMEM or PAWL_ESYSTEM. */
@@ -64,6 +65,11 @@ void pawli_loop_run(struct pawli_loop *loop, int64_t until_ns);
 /* Runs tasks, due timers and the flush callback without polling descriptors. */
 void pawli_loop_work(struct pawli_loop *loop);
 
+/* Runs due tasks and the flush callback on this thread, if the thread that runs the loop is blocked
+ * in poll. That thread need not wake to send a request then. Returns false if no thread is blocked
+ * there. Thread-safe. */
+bool pawli_loop_borrow(struct pawli_loop *loop);
+
 /* Returns the earliest timer expiry, or PAWLI_NEVER. */
 int64_t pawli_loop_next_timer_ns(const struct pawli_loop *loop);
 
@@ -82,8 +88,8 @@ bool pawli_loop_has_due_tasks(struct pawli_loop *loop);
 void pawli_loop_collect_tasks(struct pawli_loop *loop, size_t n_tasks, int64_t until_ns);
 
 /* Collects tasks in the same way until @until_ns, at the request of a thread that posts them. 0
- * ends that at once. Thread-safe. */
-void pawli_loop_cork(struct pawli_loop *loop, int64_t until_ns);
+ * ends that at once. @is_quiet means the same as for a task. Thread-safe. */
+void pawli_loop_cork(struct pawli_loop *loop, int64_t until_ns, bool is_quiet);
 
 /* Sets a callback that runs before blocking and after each iteration, to batch writes. */
 void pawli_loop_on_flush(struct pawli_loop *loop, void (*flush)(void *arg), void *arg);

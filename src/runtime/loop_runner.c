@@ -144,9 +144,11 @@ bool pawli_runner_try_enter(struct pawli_runner *runner)
     owned = try_own_loop(runner, PAWLI_RUNNER_CALLER);
     pawli_mutex_unlock(&runner->mutex);
     /* Run queued tasks first, so that a release by pawl_lock_free() precedes a later acquire. If
-     * the sockets have not been polled recently, this also detects closed connections. */
-    if (owned && (stale || pawli_loop_has_tasks(runner->loop)))
+     * the sockets have not been polled recently, also detect closed connections. */
+    if (owned && stale)
         pawli_loop_run(runner->loop, 0);
+    else if (owned && pawli_loop_has_tasks(runner->loop))
+        pawli_loop_work(runner->loop);
     return owned;
 }
 

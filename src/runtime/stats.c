@@ -28,7 +28,7 @@ void pawli_count_loss(struct pawli_stats *stats, int reason)
                                            &stats->lost_unreachable, &stats->lost_max_hold,
                                            &stats->lost_revoked };
 
-    if (pawl_is_lost(reason))
+    if (pawl_is_lost(reason) && reason != PAWL_ELOST_FENCED)
         (*counters[PAWL_ELOST_TAKEN - reason])++;
 }
 

@@ -7,7 +7,7 @@
  * - each PREFIX N KEY LEASE WAIT HOLD: the same on KEY0, KEY1, ...
  * - loop NAME KEY LEASE HOLD UNTIL_NS: acquire and release repeatedly.
  * - tries KEY N, extends NAME N: print the latency of N try-acquires or extends.
- * - rel NAME, cancel NAME, check NAME, remaining NAME
+ * - rel NAME, detach NAME, cancel NAME, check NAME, remaining NAME
  * - owner LABEL, inspect KEY, force KEY, stats, ready, rss
  * - exit: exit without closing the client, unlike at the end of the input.
  *
@@ -119,6 +119,15 @@ static void release(struct request *w)
     rc = pawl_lock_release_async(w->lock, on_released, w);
     if (rc != 0)
         die("release", rc);
+}
+
+static void detach(struct request *w)
+{
+    char text[PAWL_DETACHED_SIZE];
+
+    printf("detach %s %s\n", w->name,
+           pawl_result_name(pawl_lock_detach(w->lock, text, sizeof text)));
+    w->lock = NULL;
 }
 
 static void on_granted(void *arg, int result, struct pawl_lock *lock)
@@ -376,6 +385,8 @@ static void run_command(char *line)
         do_loop(word);
     else if (strcmp(word[0], "rel") == 0)
         release(find(word[1]));
+    else if (strcmp(word[0], "detach") == 0)
+        detach(find(word[1]));
     else if (strcmp(word[0], "cancel") == 0)
         (void)pawl_cancel(client, find(word[1])->id);
     else if (strcmp(word[0], "check") == 0)

@@ -65,15 +65,17 @@ def await_true(condition, what, seconds=None):
     The time that this thread waits for a CPU does not count, as in EVENTUALLY of timing.h.
     """
     seconds = setup_step.timeout_s(seconds or TIMEOUT_S)
-    end, starved_before_s = time.monotonic() + seconds, _starved_s()
+    start, starved_before_s = time.monotonic(), _starved_s()
     while True:
         value = condition()
         if value:
             return value
-        overdue_s = time.monotonic() - end
+        waited_s = time.monotonic() - start
+        overdue_s = waited_s - seconds
         if overdue_s > 0 and overdue_s > _starved_s() - starved_before_s:
             raise AssertionError(f"not within {seconds:g} s: {what}")
-        time.sleep(0.005)
+        # Many conditions start a process, so fast polls during a long wait would use a whole CPU.
+        time.sleep(min(max(waited_s / 40, 0.005), 0.1))
 
 
 def run_captured(command, timeout_s, **options):

@@ -98,6 +98,7 @@ MODELS = {
             (["SLOW", "NO_PROLONG"], False),
         ],
     ),
+    "eviction_group": ([], [([], True), (["NO_LASTING"], False), (["NO_FOLLOW"], False)]),
     "eviction": (
         [],
         [

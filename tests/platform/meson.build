@@ -1,6 +1,7 @@
 # How the library uses the operating system. The store is Redis.
 foreach name : [
   'clock',
+  'eager',
   'fork',
   'threads',
   'tls',

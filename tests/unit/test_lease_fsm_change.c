@@ -73,6 +73,38 @@ static void an_extend_after_a_freeze_replaces_the_deadline(void **state)
     assert_int_equal(r.hold.valid_until_ns, r.now_ns + (60000 - 61) * MS);
 }
 
+static void move_limit(int64_t end_ns)
+{
+    feed((struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LIMIT_MOVED,
+                                         .max_hold_end_ns = end_ns });
+}
+
+static void a_limit_lifted_at_the_last_moment_renews_at_once(void **state)
+{
+    (void)state;
+    begin_with(LEASE_MS, LEASE_MS, LEASE_MS, GRACE_MS, true);
+    r.now_ns += (LEASE_MS - 1000) * MS;
+    renewed(r.now_ns, 1000 + GRACE_MS);
+    move_limit(PAWLI_NEVER);
+    assert_true(r.fx.renew);
+    renewed(r.now_ns, LEASE_MS);
+    assert_int_equal(r.hold.valid_until_ns, r.now_ns + (LEASE_MS - MARGIN_MS) * MS);
+    assert_false(notifies());
+}
+
+static void a_limit_moved_to_the_present_starts_a_final_grace_period(void **state)
+{
+    (void)state;
+    begin();
+    move_limit(PAWLI_NEVER);
+    move_limit(r.now_ns);
+    assert_true(r.fx.notify_expiring);
+    move_limit(PAWLI_NEVER);
+    assert_int_equal(r.hold.valid_until_ns, r.now_ns + GRACE_MS * MS);
+    wake();
+    expect_lost(PAWL_ELOST_MAX_HOLD);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -81,6 +113,8 @@ int main(void)
         cmocka_unit_test(renewal_goes_on_and_off_with_the_handles),
         cmocka_unit_test(partial_release_keeps_the_deadline_and_never_delays_renewal),
         cmocka_unit_test(an_extend_after_a_freeze_replaces_the_deadline),
+        cmocka_unit_test(a_limit_lifted_at_the_last_moment_renews_at_once),
+        cmocka_unit_test(a_limit_moved_to_the_present_starts_a_final_grace_period),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

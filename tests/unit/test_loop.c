@@ -1,4 +1,7 @@
 /* Tests of the event loop. */
+#include <pthread.h>
+#include <sched.h>
+#include <stdatomic.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
@@ -178,7 +181,7 @@ static void a_lone_task_runs_when_the_collection_or_the_cork_ends(void **state)
     end_burst(1);
 
     begin_burst(0);
-    pawli_loop_cork(burst.loop, pawli_boot_ns() + 20 * MS);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + 20 * MS, false);
     post_tasks(0, 1);
     end_burst(1);
 }
@@ -187,15 +190,15 @@ static void corked_tasks_are_due_when_uncorked_or_many(void **state)
 {
     (void)state;
     begin_burst(0);
-    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS, false);
     post_tasks(0, 1);
     assert_int_equal(burst.n_announced, 0);
-    pawli_loop_cork(burst.loop, 0);
+    pawli_loop_cork(burst.loop, 0, false);
     assert_int_equal(burst.n_announced, 1);
     end_burst(1);
 
     begin_burst(0);
-    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS, false);
     post_tasks(0, 32);
     assert_int_equal(burst.n_announced, 1);
     end_burst(32);
@@ -205,7 +208,7 @@ static void an_urgent_task_is_due_despite_a_collection_and_a_cork(void **state)
 {
     (void)state;
     begin_burst(LONG_NS);
-    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS, false);
     burst.tasks[0].is_urgent = true;
     post_tasks(0, 1);
     assert_int_equal(burst.n_announced, 1);
@@ -219,6 +222,75 @@ static void an_urgent_task_is_due_despite_a_collection_and_a_cork(void **state)
     end_burst(3);
 }
 
+/* A thread that sleeps in the loop, and what a borrower's task leaves for it. */
+static struct sleeper {
+    struct pawli_loop *loop;
+    pthread_t thread;
+    pthread_t task_thread;
+    struct pawli_timer timer;
+    struct pawli_watch watch;
+    int fds[2];
+    atomic_bool is_served;
+} sleeper;
+
+static void *sleep_until_served(void *arg)
+{
+    while (!sleeper.is_served)
+        pawli_loop_run(sleeper.loop, PAWLI_NEVER);
+    return arg;
+}
+
+static void serve_timer(struct pawli_timer *timer)
+{
+    (void)timer;
+    sleeper.is_served = true;
+}
+
+static void serve_watch(struct pawli_watch *watch, unsigned what)
+{
+    (void)what;
+    pawli_loop_unwatch(watch);
+    sleeper.is_served = true;
+}
+
+static void set_timer(struct pawli_task *task)
+{
+    (void)task;
+    sleeper.task_thread = pthread_self();
+    pawli_loop_timer_set(sleeper.loop, &sleeper.timer, pawli_boot_ns() + 5 * MS);
+}
+
+static void add_watch(struct pawli_task *task)
+{
+    (void)task;
+    sleeper.task_thread = pthread_self();
+    assert_int_equal(pawli_loop_watch(sleeper.loop, &sleeper.watch, sleeper.fds[0], PAWLI_OUT), 0);
+}
+
+static void borrower_runs_the_task_and_the_sleeper_serves_what_it_leaves(void **state)
+{
+    struct pawli_task tasks[] = { { .run = set_timer, .is_quiet = true },
+                                  { .run = add_watch, .is_quiet = true } };
+
+    (void)state;
+    for (size_t i = 0; i < 2; i++) {
+        sleeper = (struct sleeper){ .timer.fire = serve_timer, .watch.ready = serve_watch };
+        assert_int_equal(socketpair(AF_UNIX, SOCK_STREAM, 0, sleeper.fds), 0);
+        assert_int_equal(pawli_loop_new(&sleeper.loop), 0);
+        assert_false(pawli_loop_borrow(sleeper.loop));
+        assert_int_equal(pthread_create(&sleeper.thread, NULL, sleep_until_served, NULL), 0);
+        while (!pawli_loop_borrow(sleeper.loop))
+            (void)sched_yield();
+        pawli_loop_post(sleeper.loop, &tasks[i]);
+        assert_true(pawli_loop_borrow(sleeper.loop));
+        assert_true(pthread_equal(sleeper.task_thread, pthread_self()));
+        assert_int_equal(pthread_join(sleeper.thread, NULL), 0);
+        pawli_loop_free(sleeper.loop);
+        (void)close(sleeper.fds[0]);
+        (void)close(sleeper.fds[1]);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -229,6 +301,7 @@ int main(void)
         cmocka_unit_test(a_lone_task_runs_when_the_collection_or_the_cork_ends),
         cmocka_unit_test(corked_tasks_are_due_when_uncorked_or_many),
         cmocka_unit_test(an_urgent_task_is_due_despite_a_collection_and_a_cork),
+        cmocka_unit_test(borrower_runs_the_task_and_the_sleeper_serves_what_it_leaves),
     };
 
     return cmocka_run_group_tests(tests, NULL, NULL);

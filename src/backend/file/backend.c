@@ -527,6 +527,7 @@ static int file_open(struct pawli_url *url, const struct pawli_store_env *env,
         return pawli_url_error("on Windows the path must have a drive, as in file:///C:/DIR");
     }
     pawli_ordered_init(&store->ordered, &pawli_file_backend, &transport, env);
+    store->ordered.base.blocks_loop = true;
     pawli_folder_init(&store->folder, path);
     pawli_list_init(&store->calls);
     store->call_timer.fire = run_calls;

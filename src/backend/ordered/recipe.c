@@ -1244,6 +1244,8 @@ static bool send_renewal(struct contender *c)
                 name_renewer(c, h, &record);
                 store_min_hold(h, &record);
             }
+            if (renewal->lifts_lifetime)
+                record.hard_deadline_ms = 0;
             keep_ms = set_record_lease(c, &record, renewal->lease_ms);
             c->attempt.value = pawli_record_format(&record, NULL, NULL);
             c->attempt.renewal = renewal;

@@ -185,7 +185,9 @@ static void send_request(struct query_round *round, struct node_request *request
     const struct pawli_query *query = round->query;
     enum pawli_op op = query->kind == PAWLI_QUERY_REVOKE ? PAWLI_OP_FORCE : PAWLI_OP_INSPECT;
 
+    /* The waiters of a Redlock queue for its gate, so only the gate needs a search for queues. */
     request->req = (struct pawli_request){ .op = op,
+                                           .own_prefix_only = key == round->lock_key,
                                            .holders_only = query->kind == PAWLI_QUERY_HOLDERS,
                                            .key = key,
                                            .force = { query->token, query->flags },

@@ -221,6 +221,7 @@ static int add_voter(struct pawli_quorum *quorum, struct pawli_url *url)
     memcpy(url->params, node_url.params, sizeof url->params);
     voter->store = pawli_redis_store_of(store);
     quorum->base.max_lease_ms = store->max_lease_ms;
+    quorum->base.crash_cover_ms = store->crash_cover_ms;
     quorum->n_voters++;
     return 0;
 }

@@ -45,6 +45,9 @@ int pawli_ballot_renew(struct pawli_ballot *ballot, struct pawli_renewal *renewa
 /* Removes the hold id from all nodes, retrying until @give_up_ns. If the ballot was accepted, the
  * result is reported through the hold's events. The caller must not use the ballot afterwards. */
 void pawli_ballot_release(struct pawli_ballot *ballot, int64_t give_up_ns);
+/* Reports to the nodes that the hold is no longer renewed, so that their ledgers list it. Call it
+ * before pawli_ballot_detach(). Closing the client waits for a majority's replies. */
+void pawli_ballot_fix_lease(struct pawli_ballot *ballot);
 /* Ends the ballot without changing the nodes. The caller must not use it afterwards. */
 void pawli_ballot_detach(struct pawli_ballot *ballot);
 /* Releases a hold that was acquired earlier and detached, perhaps by another process. Tries each

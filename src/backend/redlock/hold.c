@@ -580,6 +580,8 @@ void pawli_redlock_detach(struct pawli_store *store, struct pawli_hold *base)
 {
     (void)store;
     leave_gate(hold_of(base));
+    if (base->outlives_client && base->detached_until_ns != 0 && (base->flags & PAWL_NO_RENEW) == 0)
+        pawli_ballot_fix_lease(hold_of(base)->ballot);
     pawli_ballot_detach(hold_of(base)->ballot);
 }
 

@@ -108,6 +108,34 @@ def test_copy_that_was_away_does_not_hide_a_flush(cluster, is_noticed):
     assert_recovers(cluster)
 
 
+def flush_uncounted(node):
+    """Redis 7.4 and later do not count a flush whose caller disconnects before its end."""
+    node("EVAL", "for i = 1, 300000 do redis.call('SET', '{b}' .. i, i) end", 1, LOCK)
+    with node.client() as connection:
+        connection.send("FLUSHALL")
+    await_true(lambda: node("DBSIZE") == 0, "the flush")
+
+
+def test_copy_that_was_away_does_not_hide_an_uncounted_flush(cluster):
+    node, other = cluster.members
+    slot = slot_of(copies(node)[1])
+    cluster.move_slots(node, other, [slot])
+    flush_uncounted(node)
+    cluster.move_slots(other, node, [slot])
+    assert_recovers(cluster)
+
+
+def test_keys_freed_in_the_background_do_not_make_an_import_a_data_loss(cluster):
+    node, other = cluster.members
+    slot = slot_of(copies(node)[1])
+    cluster.move_slots(node, other, [slot])
+    assert_grants(cluster)
+    node("SADD", "{b}large", *(f"member{number}" for number in range(1000)))
+    node("UNLINK", "{b}large")
+    cluster.move_slots(other, node, [slot])
+    assert_grants(cluster)
+
+
 def test_outdated_copy_does_not_restore_a_recovery_that_has_ended(cluster):
     node, other = cluster.members
     node("FLUSHALL")

@@ -155,6 +155,23 @@ static void late_handoff_counts_reentry(void **state)
     relay_free(relay);
 }
 
+static void semaphore_is_refused_after_many_busy_tries(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL), *other = open_client(s->url, NULL);
+    struct pawl_lock_options options = { PAWL_SIZE, .wait_ms = PAWL_NO_WAIT };
+    struct pawl_lock *held = acquire_ok(other, "job", 30000, 0), *lock;
+
+    for (int i = 0; i < 40; i++)
+        EXPECT_RESULT(pawl_lock_acquire(client, "job", &options, &lock), PAWL_EBUSY);
+    options.mode = PAWL_MODE_SEMAPHORE;
+    options.limit = 2;
+    EXPECT_RESULT(pawl_lock_acquire(client, "job", &options, &lock), PAWL_EMODE);
+    pawl_lock_free(held);
+    pawl_client_close(client);
+    pawl_client_close(other);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -164,6 +181,7 @@ int main(void)
         SERVED(lease_is_exact_to_the_millisecond),
         SERVED(repeated_reentry_does_not_leak),
         SERVED(late_handoff_counts_reentry),
+        SERVED(semaphore_is_refused_after_many_busy_tries),
     };
 
     return RUN_SERVED(tests);

@@ -75,8 +75,7 @@ static void each_failure_has_its_own_detail(void **state)
     EXPECT_RESULT(acquire_fails(client, "list", 1000, 300), PAWL_EWRONGTYPE);
     assert_non_null(strstr(pawl_error_detail(), "\"list\""));
     server_pause(s);
-    EXPECT_RESULT(pawl_inspect(client, "list", &(struct pawl_lock_info *){ NULL }),
-                  PAWL_EINDETERMINATE);
+    EXPECT_RESULT(pawl_inspect(client, "list", &(struct pawl_lock_info *){ NULL }), PAWL_ECONNECT);
     assert_non_null(strstr(pawl_error_detail(), "slow or unreachable (see command_timeout)"));
     EXPECT_RESULT(acquire_fails(client, "job", 1000, 300), PAWL_ECONNECT);
     assert_non_null(strstr(pawl_error_detail(), "connected, but no reply"));

@@ -151,6 +151,16 @@ def test_lock_from_before_the_shortage_is_listed_without_stopping_grants(cache, 
     assert rival.attempt().result == BUSY
 
 
+def test_lock_stays_busy_if_it_is_evicted_during_repeated_tries(evicting, actor):
+    holder, rival = actor(evicting.url), actor(evicting.url)
+    start_ledger(evicting, rival)
+    holder.hold("a")
+    assert {rival.attempt().result for _ in range(40)} == {BUSY}
+    evict(evicting)
+    assert {rival.attempt().result for _ in range(40)} == {BUSY}
+    assert holder.release("a") == rival.attempt().result == OK
+
+
 def test_released_and_expired_locks_are_free_while_memory_is_short(cache, actor):
     clients = [actor(cache.url), actor(cache.url)]
     start_ledger(cache, clients[0])
@@ -346,6 +356,89 @@ def test_holder_that_has_joined_a_fixed_lease_outlasts_it_after_an_eviction(evic
         assert rival.attempt().result == BUSY
 
 
+GROUPS = {"shared=1": ["--shared"], "permits=2": ["--limit", "2"]}
+
+
+@pytest.mark.parametrize("mode", GROUPS)
+@pytest.mark.parametrize("kind", ["min-hold", "detached"])
+def test_lasting_group_from_before_the_shortage_stays_busy(evicting, kind, mode):
+    command, *words = LASTING[kind]
+    for _ in range(2):
+        pawl(evicting, command, *GROUPS[mode], *words, code=0)
+    evict(evicting)
+    time.sleep(0.3)  # until the last check is out of date
+    rival = GROUPS[mode] if mode == "permits=2" else []
+    pawl(evicting, "run", *rival, "--wait", "3s", "k", "--", "true", code=EXIT_BUSY)
+    assert len(json.loads(pawl(evicting, "--json", "show", "k", code=0).out)["holders"]) == 2
+
+
+@pytest.mark.parametrize("change", ["release", "renewal", "handoff", "successor"])
+def test_copy_of_a_lasting_group_follows_its_ordinary_holders(evicting, actor, change):
+    fixed, first, second = (actor(evicting.url, "permits=2") for _ in range(3))
+    assert fixed.acquire("a", lease=8000 if change == "renewal" else 30000, flags=NO_RENEW) == OK
+    first.hold("b", lease=7500 if change == "renewal" else 30000)
+    if change == "renewal":
+        time.sleep(5.5)  # without its renewals, neither lease would have 3 s left
+        first.stop()
+    elif change == "release":
+        assert first.release("b") == OK
+    else:
+        waiter = second if change == "handoff" else first
+        waiter.acq("c")
+        first.await_waiters(1)
+        assert first.release("b") == waiter.got("c").result == OK
+    evict(evicting)
+    time.sleep(0.3)  # until the last check is out of date
+    shown = json.loads(pawl(evicting, "--json", "show", "k", code=0).out)
+    assert len(shown["holders"]) == (1 if change == "release" else 2)
+    if change == "renewal":
+        assert max(holder["remaining_ms"] for holder in shown["holders"]) > 3000
+    elif change != "release":
+        assert waiter.release("c") == OK
+
+
+def test_group_leaves_the_ledger_with_its_last_lasting_holder(evicting, actor):
+    fixed, ordinary = actor(evicting.url, "shared=1"), actor(evicting.url, "shared=1")
+    ordinary.hold("a")
+    assert redis_format.listed_locks(evicting) == set()
+    assert fixed.acquire("b", flags=NO_RENEW) == OK
+    assert redis_format.listed_locks(evicting) == {"k"}
+    assert fixed.release("b") == OK
+    assert redis_format.listed_locks(evicting) == set()
+
+
+def test_lasting_group_that_is_too_large_to_copy_stays_busy(evicting, actor):
+    readers = actor(evicting.url, "shared=1")
+    for number in range(130):
+        readers.acq(f"r{number}", flags=NO_RENEW)
+    assert {readers.got(f"r{number}").result for number in range(130)} == {OK}
+    readers.kill()
+    evict(evicting)
+    try_lock(evicting, code=EXIT_BUSY)
+
+
+@pytest.mark.parametrize("n_used", [20, 2500])
+def test_evicted_semaphore_that_is_too_large_to_copy_has_its_free_permits(evicting, actor, n_used):
+    mode = f"permits={n_used + 2}"
+    used, rival = actor(evicting.url, mode), actor(evicting.url, mode)
+    for number in range(n_used):
+        used.acq(f"p{number}", flags=NO_RENEW)
+    assert used.got(f"p{n_used - 1}").result == OK
+    used.kill()
+    evict(evicting)
+    time.sleep(0.3)  # until the last check is out of date
+    assert json.loads(pawl(evicting, "--json", "show", "k", code=0).out)["mode"] == "semaphore"
+    assert [rival.acquire(f"r{number}", wait=0) for number in range(3)] == [OK, OK, BUSY]
+
+
+def test_entry_of_a_large_lasting_group_stays_small(redis, actor):
+    client = actor(redis.url, "permits=100")
+    for number in range(100):
+        assert client.acquire(f"p{number}", flags=NO_RENEW) == OK
+    assert redis_format.listed_locks(redis) == {"k"}
+    assert redis("MEMORY", "USAGE", redis_format.DEFAULT_MARKER, "SAMPLES", 0) < 2000
+
+
 def test_deleted_lasting_locks_do_not_return_when_memory_runs_short(evicting, actor):
     client, names = actor(evicting.url), [f"k{number}" for number in range(500)]
     for name in names:
@@ -376,11 +469,35 @@ def test_lasting_lock_from_before_the_shortage_stays_busy(cache, kind):
     pawl(cache, "run", "--wait", "3s", "k", "--", "true", code=EXIT_BUSY)
 
 
-def test_minimum_hold_of_a_killed_job_outlasts_an_eviction(evicting):
-    with Job(evicting, "--min-hold", "10m") as job:
+@pytest.mark.parametrize("min_hold", ["10m", "20s"], ids=["long", "within-lease"])
+def test_minimum_hold_of_a_killed_job_outlasts_an_eviction(cache, min_hold):
+    with Job(cache, "--min-hold", min_hold) as job:
         job.token()
-    evict(evicting)
-    try_lock(evicting, code=EXIT_BUSY)
+    evict_everywhere(cache)
+    time.sleep(0.3)  # until the last check is out of date
+    try_lock(cache, code=EXIT_BUSY)
+
+
+def test_renewed_lock_that_is_detached_outlasts_an_eviction(cache, actor):
+    holder = actor(cache.url)
+    holder.hold("a")
+    holder.send("detach", "a")
+    assert holder.wait("detach").result == OK
+    holder.process.stdin.close()
+    assert holder.process.wait() == 0
+    evict_everywhere(cache)
+    time.sleep(0.3)  # until the last check is out of date
+    try_lock(cache, code=EXIT_BUSY)
+
+
+@pytest.mark.parametrize("mode", ["shared=0", "permits=1"])
+def test_fixed_lease_that_follows_a_holder_of_its_own_client_is_listed(evicting, actor, mode):
+    client = actor(evicting.url, mode)
+    client.hold("a")
+    client.acq("b", flags=NO_RENEW)
+    client.await_waiters(1)
+    assert client.release("a") == client.got("b").result == OK
+    assert redis_format.listed_locks(evicting) == {"k"}
 
 
 def test_detached_lock_that_had_to_wait_is_listed(evicting, actor):

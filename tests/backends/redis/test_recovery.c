@@ -104,6 +104,23 @@ static void lock_survives_flushall(void **state)
     run_data_loss(*state, false, flush);
 }
 
+static void kept_lock_is_reclaimed_after_its_maximum_hold(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_initialized(s->url, PERIOD);
+    struct pawl_lock_options opts = { PAWL_SIZE, .lease_ms = 2000, .max_hold_ms = 2000 };
+    struct pawl_lock *lock;
+
+    EXPECT_RESULT(pawl_lock_acquire(client, "job", &opts, &lock), 0);
+    EXPECT_RESULT(pawl_lock_keep(lock), 0);
+    ALWAYS(3000, pawl_lock_check(lock) == 0);
+    flush(s);
+    ALWAYS(PERIOD_MS + 1000, pawl_lock_check(lock) == 0);
+    assert_true(stored_token(s, "job") == pawl_lock_token(lock));
+    EXPECT_RESULT(release_and_free(lock), 0);
+    pawl_client_close(client);
+}
+
 static void nested_handles_reclaim_the_hold_of_a_released_one(void **state)
 {
     struct pawl_client *client = open_initialized(((struct server *)*state)->url, PERIOD);
@@ -358,6 +375,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         SERVED(lock_survives_flushall),
+        SERVED(kept_lock_is_reclaimed_after_its_maximum_hold),
         SERVED(nested_handles_reclaim_the_hold_of_a_released_one),
         SERVED(lock_survives_empty_restart),
         cmocka_unit_test(lock_survives_restart_from_old_snapshot),

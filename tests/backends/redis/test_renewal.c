@@ -250,6 +250,24 @@ static void renewal_stops_at_the_maximum_lifetime(void **state)
     pawl_client_close(client);
 }
 
+static void kept_lock_ends_if_the_server_refuses_to_show_its_waiters(void **state)
+{
+    struct server *s = *state;
+    struct pawl_client *client = open_client(s->url, NULL);
+    struct pawl_lock_options opts = lock_options(1500, 0);
+    struct pawl_lock *lock;
+
+    opts.max_hold_ms = 1500;
+    lock = acquire_with(client, "job", &opts);
+    server_do(s, "ACL SETUSER default -exists");
+    EXPECT_RESULT(pawl_lock_keep(lock), 0);
+    ALWAYS(2500, pawl_lock_check(lock) == 0);
+    EVENTUALLY(10000, pawl_lock_check(lock) == PAWL_ELOST_MAX_HOLD);
+    server_do(s, "ACL SETUSER default +exists");
+    pawl_lock_free(lock);
+    pawl_client_close(client);
+}
+
 static void renewal_restores_missing_ttl(void **state)
 {
     struct server *s = *state;
@@ -395,6 +413,7 @@ int main(void)
         SERVED(renewals_are_batched),
         cmocka_unit_test(locks_of_many_slots_are_renewed_on_a_cluster),
         SERVED(renewal_stops_at_the_maximum_lifetime),
+        SERVED(kept_lock_ends_if_the_server_refuses_to_show_its_waiters),
         SERVED(renewal_restores_missing_ttl),
         SERVED(extend_that_cannot_be_sent_leaves_the_lease_as_before),
         SERVED(delayed_extend_does_not_shorten_a_later_one),

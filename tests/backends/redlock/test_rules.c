@@ -1319,7 +1319,7 @@ CASE(query_reports_what_the_majority_has)
     occupy("a");
     lock = hold();
     start_query(lock, PAWLI_QUERY_INSPECT, 0);
-    fail_with("bb", PAWL_ENOPERM); /* retried without the queues of other prefixes */
+    fail_with("b", PAWL_ENOPERM); /* the gate is retried without the queues of other prefixes */
     deliver("acbbc");
     deliver("a");
     assert_int_equal(query.token, lock->grant.token);

@@ -23,6 +23,14 @@ static bool is_fault_result(int rc)
            rc == PAWL_ECONNECT || rc == PAWL_ERESOLVE || rc == PAWL_ETLS;
 }
 
+/* A read without a reply fails with PAWL_ECONNECT, and any other request with PAWL_EINDETERMINATE.
+ */
+static bool is_unanswered(int rc)
+{
+    return rc == PAWL_EINDETERMINATE ||
+           (rc == PAWL_ECONNECT && strncmp(pawl_error_detail(), "no reply", 8) == 0);
+}
+
 bool check_result(struct fixture *fx, int rc, int wanted)
 {
     struct faults_seen seen = faults_status();
@@ -32,8 +40,7 @@ bool check_result(struct fixture *fx, int rc, int wanted)
     /* OpenSSL reports a failed allocation during its verification as an untrusted certificate. */
     if (rc == PAWL_EADDRESS && seen.may_fail && strstr(seen.call, "OpenSSL") != NULL)
         return false;
-    if (!fault_injected(fx) &&
-        (fx->short_timeouts || pawl_is_lost(rc) || rc == PAWL_EINDETERMINATE) &&
+    if (!fault_injected(fx) && (fx->short_timeouts || pawl_is_lost(rc) || is_unanswered(rc)) &&
         (is_fault_result(rc) || rc == PAWL_EBUSY)) {
         fx->slow = true;
         return false;

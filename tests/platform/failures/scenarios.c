@@ -249,15 +249,27 @@ static void use_completions(struct fixture *fx)
 
 /* ---- loss and shutdown ---- */
 
+static bool checked_force(struct fixture *fx, unsigned flags, int64_t acquire_began_ms)
+{
+    int rc = TIMED(fx, 2000, pawl_force_release(fx->client, fx->key, 0, flags));
+
+    /* A busy machine can stall this process for longer than the short lease. */
+    if (rc == PAWL_ENOTLOCKED && now_ms() - acquire_began_ms >= fx->lease_ms) {
+        fx->slow = true;
+        return false;
+    }
+    return check_result(fx, rc, 0);
+}
+
 static void force(struct fixture *fx)
 {
+    int64_t began_ms = now_ms();
     struct pawl_lock *held = checked_acquire(fx, fx->peer, NULL, 0);
 
     if (held == NULL)
         return;
-    (void)check_result(fx, TIMED(fx, 2000, pawl_force_release(fx->client, fx->key, 0, 0)), 0);
-    if (check_result(
-            fx, TIMED(fx, 2000, pawl_force_release(fx->client, fx->key, 0, PAWL_FORCE_NOW)), 0))
+    (void)checked_force(fx, 0, began_ms);
+    if (checked_force(fx, PAWL_FORCE_NOW, began_ms))
         assert_false(lock_exists(fx));
     pawl_lock_free(held);
 }

@@ -40,6 +40,8 @@ struct pawli_session {
      * 0. */
     int64_t marker_period_ms;
     struct pawli_tenure tenure;
+    bool is_cluster;
+    bool is_direct;                /* The server behaves like Redis itself, not like a proxy. */
     bool is_sharded;               /* The server is a proxy in front of several shards. */
     bool enforces_slots;           /* The server refuses a script with keys in two hash slots. */
     const char *recovery_obstacle; /* Why recovery_period cannot work here, or NULL. */
@@ -55,7 +57,7 @@ struct pawli_session {
     struct pawli_report *report;
     struct pawli_request request;
     redisReply *reply;
-    struct pawli_key_batch *batch; /* during pawli_session_send_each() */
+    struct pawli_command_batch *batch; /* NULL if no command is queued */
 };
 
 /* Moves to the first or the next primary. Returns false after the last one. */
@@ -74,14 +76,19 @@ void pawli_session_request(struct pawli_session *session);
 const redisReply *pawli_session_send(struct pawli_session *session, const char *const *argv);
 #define PAWLI_SEND(session, ...) pawli_session_send(session, (const char *[]){ __VA_ARGS__, NULL })
 
-/* Receives the reply for keys[@index], on the event loop. The reply is valid during the call. */
-typedef void (*pawli_key_reply_cb)(void *arg, size_t index, const redisReply *reply);
+/* Receives a command's reply, on the event loop. The reply is valid during the call. */
+typedef void (*pawli_reply_cb)(void *arg, const redisReply *reply);
 
-/* Sends "@command KEY" for each key that is not NULL, without waiting for the replies in between.
- * Returns when all have arrived, or sets the session's error. */
-void pawli_session_send_each(struct pawli_session *session, const char *command,
-                             const char *const *keys, size_t n_keys, pawli_key_reply_cb on_each,
-                             void *arg);
+/* Adds a NULL-terminated command of up to four words to the session's batch. The words must stay
+ * valid until pawli_session_run_batch() returns. */
+void pawli_session_queue(struct pawli_session *session, pawli_reply_cb cb, void *arg,
+                         const char *const *argv);
+#define PAWLI_QUEUE_COMMAND(session, cb, arg, ...)                                                 \
+    pawli_session_queue(session, cb, arg, (const char *[]){ __VA_ARGS__, NULL })
+
+/* Sends the queued commands in order, without waiting for the replies in between. Returns when all
+ * have arrived, or sets the session's error. */
+void pawli_session_run_batch(struct pawli_session *session);
 
 #define PAWLI_SHARDS_MAX 256
 

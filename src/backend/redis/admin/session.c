@@ -103,6 +103,8 @@ static void end_job(struct pawli_session *session, int code, const char *detail)
             session->store->recovery.is_default && pawli_node_allows_default_marker(node);
         session->marker_period_ms = node->server.recovery_period_ms;
         session->tenure = node->tenure;
+        session->is_cluster = topology->config->is_cluster;
+        session->is_direct = pawli_node_conn(node)->is_direct;
         session->is_sharded = node->server.is_sharded;
         session->enforces_slots = node->server.shards.enforces_slots;
         session->recovery_obstacle = pawli_node_recovery_obstacle(node);
@@ -138,46 +140,53 @@ static void start_request(struct pawli_job *job, struct pawli_store *store)
         pawli_redis_send(session->store, req);
 }
 
-struct pawli_key_batch {
-    pawli_key_reply_cb on_reply;
+struct queued_command {
+    const char *argv[4];
+    size_t argc;
+    pawli_reply_cb on_reply;
     void *arg;
-    int error; /* the first error of any command, or 0 */
-    char detail[PAWLI_REDIS_DETAIL];
-    size_t n_pending, n_commands;
-    struct key_command {
-        struct pawli_request req;
-        struct pawli_session *session;
-        const char *argv[2];
-        size_t index;
-    } commands[];
 };
 
-static void count_key_reply(struct pawli_session *session)
+struct sent_command {
+    struct pawli_request req;
+    struct pawli_session *session;
+};
+
+struct pawli_command_batch {
+    int error; /* the first error of any command, or 0 */
+    char detail[PAWLI_REDIS_DETAIL];
+    size_t n_pending, n_commands, capacity;
+    struct sent_command *sent; /* one for each command, while the batch runs */
+    struct queued_command commands[];
+};
+
+static void count_batch_reply(struct pawli_session *session)
 {
     if (--session->batch->n_pending == 0)
         end_job(session, session->batch->error, session->batch->detail);
 }
 
-static void on_key_reply(struct pawli_request *req)
+static void on_batch_reply(struct pawli_request *req)
 {
-    const struct key_command *command = PAWLI_CONTAINER(req, struct key_command, req);
-    struct pawli_key_batch *batch = command->session->batch;
+    const struct sent_command *sent = PAWLI_CONTAINER(req, struct sent_command, req);
+    struct pawli_command_batch *batch = sent->session->batch;
+    const struct queued_command *command = &batch->commands[sent - batch->sent];
 
     if (req->reply.code == 0) {
-        batch->on_reply(batch->arg, command->index, req->reply.raw);
+        command->on_reply(command->arg, req->reply.raw);
     } else if (batch->error == 0) {
         batch->error = req->reply.code;
         (void)snprintf(batch->detail, sizeof batch->detail, "%s",
                        req->reply.detail != NULL ? req->reply.detail : "");
     }
-    count_key_reply(command->session);
+    count_batch_reply(sent->session);
 }
 
-static void start_key_batch(struct pawli_job *job, struct pawli_store *store)
+static void start_batch(struct pawli_job *job, struct pawli_store *store)
 {
     struct pawli_session *session = begin_job(job, store);
     struct pawli_topology *topology = session->store->topology;
-    struct pawli_key_batch *batch = session->batch;
+    struct pawli_command_batch *batch = session->batch;
 
     if (topology->generation != session->generation) {
         end_job(session, PAWL_ENOTREADY, PRIMARIES_CHANGED);
@@ -186,10 +195,17 @@ static void start_key_batch(struct pawli_job *job, struct pawli_store *store)
     /* Count one extra pending reply until all commands are submitted. The job could otherwise end,
      * and the caller's thread free the batch, while the loop below still reads it. */
     batch->n_pending = batch->n_commands + 1;
-    for (size_t i = 0; i < batch->n_commands; i++)
-        pawli_node_submit(topology->ops->primary(topology, session->n_visited - 1),
-                          &batch->commands[i].req);
-    count_key_reply(session);
+    for (size_t i = 0; i < batch->n_commands; i++) {
+        struct sent_command *sent = &batch->sent[i];
+
+        sent->session = session;
+        sent->req =
+            (struct pawli_request){ .op = PAWLI_OP_COMMAND,
+                                    .command = { batch->commands[i].argv, batch->commands[i].argc },
+                                    .done = on_batch_reply };
+        pawli_node_submit(topology->ops->primary(topology, session->n_visited - 1), &sent->req);
+    }
+    count_batch_reply(session);
 }
 
 static void on_refreshed(struct pawli_refresh *refresh, int code, const char *detail)
@@ -367,35 +383,42 @@ const redisReply *pawli_session_send(struct pawli_session *session, const char *
     return session->error == 0 ? session->reply : &nil_reply;
 }
 
-void pawli_session_send_each(struct pawli_session *session, const char *command,
-                             const char *const *keys, size_t n_keys, pawli_key_reply_cb on_each,
-                             void *arg)
+void pawli_session_queue(struct pawli_session *session, pawli_reply_cb cb, void *arg,
+                         const char *const *argv)
 {
-    struct pawli_key_batch *batch = calloc(1, sizeof *batch + n_keys * sizeof *batch->commands);
+    struct pawli_command_batch *batch = session->batch;
+    size_t n_queued = batch != NULL ? batch->n_commands : 0;
+    struct queued_command command = { .on_reply = cb, .arg = arg };
 
-    if (batch == NULL) {
-        session->error = PAWL_ENOMEM;
+    if (batch == NULL || n_queued == batch->capacity) {
+        size_t capacity = 2 * n_queued + 64;
+
+        batch = realloc(batch, sizeof *batch + capacity * sizeof *batch->commands);
+        if (batch == NULL) {
+            session->error = PAWL_ENOMEM;
+            return;
+        }
+        *batch = (struct pawli_command_batch){ .n_commands = n_queued, .capacity = capacity };
+        session->batch = batch;
+    }
+    for (; argv[command.argc] != NULL; command.argc++)
+        command.argv[command.argc] = argv[command.argc];
+    batch->commands[batch->n_commands++] = command;
+}
+
+void pawli_session_run_batch(struct pawli_session *session)
+{
+    struct pawli_command_batch *batch = session->batch;
+
+    if (batch == NULL)
         return;
-    }
-    batch->on_reply = on_each;
-    batch->arg = arg;
-    for (size_t i = 0; i < n_keys; i++) {
-        struct key_command *next = &batch->commands[batch->n_commands];
-
-        if (keys[i] == NULL)
-            continue;
-        *next =
-            (struct key_command){ .session = session, .argv = { command, keys[i] }, .index = i };
-        next->req = (struct pawli_request){ .op = PAWLI_OP_COMMAND,
-                                            .command = { next->argv, 2 },
-                                            .done = on_key_reply };
-        batch->n_commands++;
-    }
-    session->batch = batch;
-    session->job.start = start_key_batch;
-    if (session->error == 0 && batch->n_commands > 0)
-        session->error = session->admin->run(session->admin, &session->job);
+    batch->sent = reallocarray(NULL, batch->n_commands, sizeof *batch->sent);
+    session->job.start = start_batch;
+    if (session->error == 0)
+        session->error =
+            batch->sent == NULL ? PAWL_ENOMEM : session->admin->run(session->admin, &session->job);
     session->batch = NULL;
+    free(batch->sent);
     free(batch);
 }
 

@@ -6,6 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <pawl.h>
+
 #include "backend/backend.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/protocol/format.h"
@@ -25,6 +27,12 @@
 /* A minimum hold of this length stores state, such as the checkpoint of a scheduled job. Its
  * readers take its presence as a sign that the server has lost nothing, so it must not return. */
 #define CHECKPOINT_MS (INT64_C(7) * 24 * 3600 * 1000)
+
+struct fix_request {
+    struct pawli_request req;
+    struct pawli_redis_hold *hold;
+    char holds[PAWLI_HOLD_TEXT_SIZE];
+};
 
 static struct pawli_kept_hold *kept_of(struct pawli_hold *hold)
 {
@@ -128,4 +136,34 @@ struct pawli_request pawli_kept_request(struct pawli_kept_hold *kept,
     req.op = PAWLI_OP_KEEP;
     req.reclaim.min_hold_ms = kept->hold.base.min_hold_ms;
     return req;
+}
+
+static void on_lease_fixed(struct pawli_request *req)
+{
+    struct fix_request *fix = PAWLI_CONTAINER(req, struct fix_request, req);
+
+    pawli_redis_request_done(fix->hold->store, req);
+    pawli_redis_hold_unref(fix->hold);
+    free(fix);
+}
+
+void pawli_redis_fix_lease(struct pawli_redis_hold *hold)
+{
+    int64_t left_ms = (hold->base.detached_until_ns - pawli_boot_ns()) / PAWLI_NS_PER_MS;
+    struct fix_request *fix;
+
+    /* A hold without a claim has no marker. The short wait outlasts a lease that is about to end.
+     */
+    if (!hold->base.outlives_client || (hold->base.flags & PAWL_NO_RENEW) != 0 ||
+        hold->claim.hold == NULL || left_ms <= PAWLI_SHORT_WAIT_MS ||
+        (fix = malloc(sizeof *fix)) == NULL)
+        return;
+    hold->base.flags |= PAWL_NO_RENEW;
+    hold->refs++;
+    fix->hold = hold;
+    (void)pawli_redis_format_hold(hold, fix->holds);
+    fix->req = pawli_redis_reclaim_request(hold, fix->holds, left_ms, on_lease_fixed);
+    fix->req.op = PAWLI_OP_KEEP;
+    fix->req.deadline_ns = hold->base.detached_until_ns;
+    pawli_redis_send(hold->store, &fix->req);
 }

@@ -33,5 +33,8 @@ bool pawli_kept_is_due(const struct pawli_kept_hold *kept);
 struct pawli_request pawli_kept_request(struct pawli_kept_hold *kept,
                                         char holds[PAWLI_HOLD_TEXT_SIZE],
                                         void (*done)(struct pawli_request *req));
+/* Reports to the server that a hold which is being detached is no longer renewed, so that the
+ * ledger lists it. Closing the client waits for the reply. */
+void pawli_redis_fix_lease(struct pawli_redis_hold *hold);
 
 #endif

@@ -1,4 +1,4 @@
-/* Decodes the reply of inspect.lua. */
+/* Describes a lock, from the reply of inspect.lua or from a plain record. */
 #include <ctype.h>
 #include <limits.h>
 #include <stdbool.h>
@@ -13,9 +13,13 @@
 
 #include "backend/admin.h"
 #include "backend/redis/conn/resp.h"
+#include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"
+#include "core/lock_name.h"
 #include "platform/libc.h"
+#include "util/random.h"
+#include "util/text.h"
 
 /* Array indexes, as documented in inspect.lua. */
 enum { NOW_US = 1, LAYOUT, MODE, LIMIT, N_HOLDERS, HOLDERS, N_WAITERS, WAITERS };
@@ -24,6 +28,7 @@ enum { WAITER_MODE = PROCESS + 1, REQUESTED_MS };
 
 #define NUMBER_MAX (INT64_C(1) << 53)
 #define MIN_CLIENT_ID_LEN 4
+#define MAX_TEXT 256 /* inspect.lua cuts a longer owner or holder info */
 
 /* Returns element @i of @array as a number from 0 to @max. Any Redis client may have written the
  * data, so a missing or out-of-range value is returned as 0 and is not an error. */
@@ -69,6 +74,11 @@ bool pawli_redis_is_lock_field(const char *field)
     return field[0] == '@' || looks_like_an_owner(field);
 }
 
+static int64_t hard_deadline_ms(int64_t granted_ms, int64_t lifetime_ms)
+{
+    return lifetime_ms == 0 || lifetime_ms > PAWLI_LIFTED_BY_MS / 2 ? 0 : granted_ms + lifetime_ms;
+}
+
 static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int64_t now_ms)
 {
     const redisReply *owner = entry->element[OWNER];
@@ -85,7 +95,7 @@ static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int
     holder->token = (uint64_t)number_at(entry, TOKEN, NUMBER_MAX);
     holder->since_ms = number_at(entry, GRANTED_MS, NUMBER_MAX);
     holder->lease_ms = number_at(entry, LEASE_MS, NUMBER_MAX);
-    holder->hard_deadline_ms = lifetime_ms == 0 ? 0 : holder->since_ms + lifetime_ms;
+    holder->hard_deadline_ms = hard_deadline_ms(holder->since_ms, lifetime_ms);
     holder->revoked = (int)number_at(entry, REVOKED, 1);
     if (info->kind == PAWL_KIND_PAWL) {
         /* The clock may have been set back, and the ledger may not know the time of the grant. */
@@ -152,4 +162,81 @@ int pawli_redis_read_info(const redisReply *reply, const struct pawli_key *key,
     }
     *ret_info = info;
     return 0;
+}
+
+/* ---- The plain record (lua/lib/record.lua), which a listing reads without the script ---- */
+
+static bool is_text(const redisReply *array, size_t i)
+{
+    return pawli_reply_has(array, i, REDIS_REPLY_STRING) &&
+           strlen(array->element[i]->str) == array->element[i]->len;
+}
+
+const char *pawli_redis_find_count_field(const redisReply *fields)
+{
+    const redisReply *grant, *count;
+    size_t grant_at;
+
+    if (fields->elements != 2 || !is_text(fields, 0) || !is_text(fields, 1))
+        return NULL;
+    grant_at = fields->element[0]->str[0] == '@' ? 0 : 1;
+    grant = fields->element[grant_at];
+    count = fields->element[1 - grant_at];
+    if (grant->str[0] != '@' || grant->len != 1 + PAWLI_ID_LEN || count->len <= grant->len ||
+        count->len - grant->len > MAX_TEXT)
+        return NULL;
+    return strcmp(count->str + count->len - PAWLI_ID_LEN, grant->str + 1) == 0 ? count->str : NULL;
+}
+
+/* Reads a number and the space after it, and advances *@text. Returns false for other text. */
+static bool take_number(const char **text, int64_t *ret_number)
+{
+    const char *at = *text;
+
+    for (*ret_number = 0; *at >= '0' && *at <= '9' && *ret_number <= NUMBER_MAX; at++)
+        *ret_number = *ret_number * 10 + (*at - '0');
+    if (at == *text || *at != ' ' || *ret_number > NUMBER_MAX)
+        return false;
+    *text = at + 1;
+    return true;
+}
+
+struct pawl_lock_info *pawli_redis_read_plain_record(const struct pawli_name *name,
+                                                     const char *count_field,
+                                                     const redisReply *values, int64_t ttl_ms,
+                                                     int64_t now_ms)
+{
+    static const char version[] = PAWLI_FORMAT_VERSION " ";
+    int64_t count, granted_us, token, lease_ms, lifetime_ms;
+    struct pawl_owner_info *holder = NULL;
+    struct pawl_lock_info *info;
+    const char *rest;
+
+    if (!is_text(values, 0) || !is_text(values, 1) || ttl_ms < 0 || ttl_ms > NUMBER_MAX)
+        return NULL;
+    count = pawli_text_parse_number(values->element[0]->str, INT_MAX);
+    rest = values->element[1]->str;
+    if (count < 0 || !take_number(&rest, &granted_us) || !take_number(&rest, &token) ||
+        !take_number(&rest, &lease_ms) || !take_number(&rest, &lifetime_ms) ||
+        strncmp(rest, version, strlen(version)) != 0)
+        return NULL;
+    rest += strlen(version);
+    if (strlen(rest) > MAX_TEXT || strchr(rest, '\n') != NULL)
+        return NULL;
+    info = pawli_lock_info_new(name->text + name->prefix_len, name->len - name->prefix_len);
+    if (info != NULL)
+        holder = pawli_lock_info_add(info, PAWLI_HOLDER, count_field,
+                                     strlen(count_field) - PAWLI_ID_LEN - 1, rest);
+    if (holder == NULL) {
+        pawl_lock_info_free(info);
+        return NULL;
+    }
+    holder->count = count;
+    holder->remaining_ms = ttl_ms;
+    holder->token = (uint64_t)token;
+    holder->since_ms = granted_us / 1000;
+    holder->lease_ms = lease_ms;
+    holder->hard_deadline_ms = hard_deadline_ms(holder->since_ms, lifetime_ms);
+    holder->held_ms = MAX(now_ms - holder->since_ms, 0);
+    return info;
 }

@@ -34,7 +34,8 @@ if record.size == 0 and settings ~= '' then
   local ttl_ms, content =
     find_eviction(find_ledger(KEYS[#KEYS], settings), lock, settings ~= SETTINGS_NO_INFO, now_us)
   if ttl_ms then
-    record, layout = read_evicted(lock, parse_copy(content), ttl_ms, now_us), 'evicted'
+    local fields = parse_copy(content, ttl_ms, now_us)
+    record, layout = read_evicted(lock, fields, ttl_ms, now_us), 'evicted'
   end
 end
 
@@ -65,7 +66,9 @@ local holders = {}
 if not record.foreign then
   local live = list_holders(record)
   if #live == 0 then return {PAWL_ENOTLOCKED, now_us} end
-  table.sort(live, function(a, b) return a.token - b.token < 0 end)
+  -- Convert each token once. Converting it in every comparison would cost more than the sort.
+  for i = 1, #live do live[i].token = live[i].token + 0 end
+  table.sort(live, function(a, b) return a.token < b.token end)
   for i = 1, math.min(#live, max_listed) do
     local holder = live[i]
     -- Show a holder that has outlived its lease like one that has released in its minimum hold.

@@ -14,7 +14,7 @@ local settings, hold_text, not_after_us, token, holds, age_ms, first_ttl_ms, sta
   latency_us = unpack(ARGV)
 
 --@import server_time, parse_hold, check_recovery, open_record, find_holder, find_released_holder
---@import has_hold, list_lock
+--@import has_hold, list_lock, fix_lease, save_holder, locate_ledger
 local now_us = server_time()
 if now_us > not_after_us + 0 then return {PAWL_EDEADLINE, now_us} end
 local refusal, status = check_recovery(marker, settings, now_us)
@@ -39,12 +39,17 @@ if record.foreign or holder and holder.revoked or released and is_detached then
 end
 local is_stored = holder and (not is_detached or has_hold(holder, hold.id))
 if released or not (status and (status.start_us or status.short_wait == RECOVERY_MAYBE_LOST)) then
-  if is_stored and status then list_lock(status, lock, now_us, true) end
+  local is_changed = is_stored and is_detached and fix_lease(holder, hold)
+  err = is_changed and save_holder(record, holder)
+  if err then return {PAWL_ESERVER, now_us, err} end
+  if is_changed or is_stored and status then
+    list_lock(status or locate_ledger(marker, settings), lock, now_us, true)
+  end
   return {is_stored and PAWL_OK or PAWL_ENOTHELD, now_us}
 end
 
 --@import has_tombstone, was_only_evicted, new_holder, list_holders, remove_holder, add_hold
---@import update_holds, prolong, save_holder, has_room
+--@import update_holds, prolong, has_room
 -- Returns whether another process has released the detached hold, or an operator has ended the hold.
 -- After the loss, a release leaves a tombstone. For the time before, the token counter shows that
 -- the server's data includes the grant. The hold cannot have expired there if it is younger than
@@ -77,6 +82,7 @@ end
 if is_detached then
   add_hold(holder, hold.id, hold.mode)
   update_holds(holder, holds)
+  fix_lease(holder, hold)
   prolong(holder, hold.lease_ms + 0, record.now_ms)
 else
   -- Without plain_lease_ms, save_holder uses the group form, which can store a minimum hold.

@@ -1,7 +1,7 @@
 -- A holder is an owner that has the lock. The functions here change only the Lua table that
 -- describes a holder; save_holder in record.lua writes it to Redis. The table has these fields:
 --
---   owner, token, granted_ms, max_lifetime_ms   strings, fixed at the grant
+--   owner, token, granted_ms, max_lifetime_ms   strings; only the lifetime changes after the grant
 --   holder_info       the process of the grant, and a line "<hold id> <process>" for each re-entry
 --                     by another process
 --   holds             "<hold id>:<mode>:<handles> " for each hold; '' after the last release. A
@@ -18,6 +18,8 @@
 
 -- Pass this as lease_ms to leave a holder's expiry unchanged.
 local KEEP_EXPIRY = 0
+-- The maximum lifetime of a holder whose lifted lifetime a try has ended.
+local ENDED_LIFETIME_MS = 1
 
 -- Returns a new holder table. The caller must still add its holds and set its expiry.
 local function new_holder(hold, token, granted_ms)
@@ -36,6 +38,19 @@ local function add_hold(holder, id, mode)
   if not has_hold(holder, id) then holder.holds = holder.holds .. id .. ':' .. mode .. ':1 ' end
 end
 
+-- Records that a detached hold is no longer renewed, which makes the lock a lasting one
+-- (ledger.lua). Does nothing unless hold has the holder info of a fixed lease, and holder lacks it.
+local function fix_lease(holder, hold)
+  local line = '\n' .. hold.id .. ' '
+  local stored = string.match(holder.holder_info, line .. '([^\n]*)') or
+                 string.match(holder.holder_info, '^[^\n]*')
+  if hold.holder_info ~= stored .. FIXED_SUFFIX then return false end
+  holder.holder_info = string.gsub(holder.holder_info, line .. '[^\n]*', '') .. line .. hold.holder_info
+  -- Without plain_lease_ms, save_holder uses the group form, which can store that line.
+  holder.plain_lease_ms = nil
+  return true
+end
+
 -- Removes the hold with this id from holder.holds. Returns false if it was not there.
 local function remove_hold(holder, id)
   local first = string.find(holder.holds, id .. ':', 1, true)
@@ -49,6 +64,7 @@ end
 -- Returns the process to show to operators: that of the oldest hold that is renewed automatically,
 -- or else that of the newest hold. The process of the grant may have exited long ago.
 local function shown_process(holder)
+  if not string.find(holder.holder_info, '\n', 1, true) then return holder.holder_info end
   local grantee = string.match(holder.holder_info, '^[^\n]*')
   local process = grantee
   for id in string.gmatch(holder.holds, '(%x+):%S+ ') do
@@ -63,7 +79,7 @@ end
 -- the server. The result is then 1 and, once a renewal has reported the count, 3.
 local function count_holds(holder)
   local n_holds, n_handles = 0, 0
-  for handles in string.gmatch(holder.holds, '%x+:%d:(%d+) ') do
+  for handles in string.gmatch(holder.holds, ':%d:(%d+) ') do
     n_holds, n_handles = n_holds + 1, n_handles + handles
   end
   return n_holds, n_handles
@@ -71,7 +87,15 @@ end
 
 -- Updates the re-entry count and the minimum hold time of each stored hold from holds, a list like
 -- holder.holds that the client has sent. The counts are only shown to operators.
+--
+-- If the list ends with LIFT_LIFETIME, also lifts the holder's maximum lifetime, unless it has none
+-- (0), a try has ended it (see end_lifted_lifetime), or it is lifted already.
 local function update_holds(holder, holds)
+  local lifetime_ms = string.find(holds, LIFT_LIFETIME, 1, true) and holder.max_lifetime_ms + 0 or 0
+  if lifetime_ms > ENDED_LIFETIME_MS and lifetime_ms <= LIFTED_BY_MS / 2 then
+    -- save_holder does not rewrite the terms of a plain record, so make it use the group form.
+    holder.max_lifetime_ms, holder.plain_lease_ms = format_integer(lifetime_ms + LIFTED_BY_MS), nil
+  end
   for item, id in string.gmatch(holds, '((%x+):%S+ )') do
     holder.holds = string.gsub(holder.holds, id .. ':%S+ ', item)
   end
@@ -81,7 +105,9 @@ end
 -- time if that is later. So a crash does not end a minimum hold, but a revocation does.
 local function holder_end_ms(holder)
   local min_hold_ms = holder.min_hold_ms
-  for ms in string.gmatch(holder.holds, ':m(%d+)') do min_hold_ms = math.max(min_hold_ms, ms) end
+  if string.find(holder.holds, 'm', 1, true) then
+    for ms in string.gmatch(holder.holds, ':m(%d+)') do min_hold_ms = math.max(min_hold_ms, ms) end
+  end
   -- The expiry of a released holder already is the end of its minimum hold.
   if min_hold_ms == 0 or holder.revoked or holder.holds == '' then return holder.expires_ms end
   return math.max(holder.expires_ms, holder.granted_ms + min_hold_ms)
@@ -125,4 +151,18 @@ local function prolong(holder, lease_ms, now_ms)
   -- crashed holder would block the lock until then. Limit it to the holder's longest lease: no
   -- client counts on more time than that.
   holder.expires_ms = math.min(holder.expires_ms, now_ms + holder.longest_lease_ms)
+end
+
+-- A holder with a lifted lifetime outlasts the original one only while nobody wants the lock. A try
+-- leaves nothing in the wait queue, so it calls this function when it finds the lock busy. If the
+-- lock's only holder is such a one, its renewals extend it no further. Its expiry stays as it is.
+local function end_lifted_lifetime(record)
+  -- Only a group has swept_ms, and lifting a lifetime converts the record to a group.
+  local holder = record.swept_ms and record.size == 1 and list_holders(record)[1]
+  local lifetime_ms = holder and holder.max_lifetime_ms + 0 or 0
+  if lifetime_ms <= LIFTED_BY_MS / 2 then return end
+  if record.now_ms < holder.granted_ms + lifetime_ms - LIFTED_BY_MS then return end
+  holder.max_lifetime_ms = format_integer(ENDED_LIFETIME_MS)
+  --@import save_in_group
+  save_in_group(record, holder)
 end

@@ -12,6 +12,7 @@
 --   flushes  in a cluster, how often this primary had been flushed
 --   slot_flushes  in a cluster, how often this primary had run CLUSTER FLUSHSLOT
 --   imports  in a cluster, how often this primary had received keys from other shards
+--   exports  in a cluster, how often this primary had sent keys to other shards with MIGRATE
 --   period   the longest recovery_period, and therefore the longest lease, of recent clients
 --   expires  the time by which all leases granted so far will have ended, in ms
 --   noticed  when a script last noticed a possible data loss
@@ -88,7 +89,8 @@ end
 local function read_marker(key)
   local fields = redis.call('HMGET', key, 'replid', 'epoch', 'process', 'period', 'expires',
                             'start', 'wait', 'cause', 'noticed', 'contact', 'witness',
-                            'pong', 'earlier_pong', 'flushes', 'imports', 'saved', 'slot_flushes')
+                            'pong', 'earlier_pong', 'flushes', 'imports', 'saved', 'slot_flushes',
+                            'exports')
   return {replid = fields[1], epoch = fields[2] or NO_EPOCH, process = fields[3] or '',
           period = tonumber(fields[4]) or 0, expires = tonumber(fields[5]) or 0,
           start = tonumber(fields[6]) or 0, wait = tonumber(fields[7]) or 0,
@@ -96,7 +98,8 @@ local function read_marker(key)
           contact = tonumber(fields[10]) or 0, witness = fields[11] or '',
           pong = tonumber(fields[12]) or 0, earlier_pong = tonumber(fields[13]) or 0,
           flushes = tonumber(fields[14]) or 0, imports = tonumber(fields[15]) or 0,
-          saved = tonumber(fields[16]) or 0, slot_flushes = tonumber(fields[17]) or 0}
+          saved = tonumber(fields[16]) or 0, slot_flushes = tonumber(fields[17]) or 0,
+          exports = tonumber(fields[18]) or 0}
 end
 
 -- Reads the recovery marker. Returns it and the list of keys to which save_marker must write it, or

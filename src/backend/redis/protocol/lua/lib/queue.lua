@@ -27,6 +27,12 @@ local function check_queue(queue, now_us)
   return nil
 end
 
+-- Returns whether the queue has a first waiter, in this version's format.
+local function has_waiter(queue)
+  local first = redis.pcall('ZRANGE', queue, '0', '0')[1]
+  return first and subscriber_of(first)
+end
+
 -- Records that the calling client is alive. Returns the server's error, if any.
 --
 -- A client sends its next heartbeat only after it has received this reply. On a slow network, it

@@ -28,6 +28,8 @@ local N_PLAIN_FIELDS = 2
 local PLAIN_FIELD_LENGTH = 33
 -- Captures the grant time without its last three digits (so in ms), the token, and the terms.
 local PLAIN_GRANT_PATTERN = '^(%d+)%d%d%d (%d+) ' .. TERMS_PATTERN
+-- Captures only the lease.
+local PLAIN_LEASE_PATTERN = '^%d+ %d+ (%d+) %d+ ' .. FORMAT_VERSION .. ' '
 -- Extracts the format version, such as "v2", from the value of a lock's "@..." field. It must match
 -- the records of all versions of pawl, so that a version conflict can be reported.
 local VERSION_PATTERN = '^[%dm][%d ]* (v%d+)'
@@ -81,6 +83,24 @@ local function read_plain(record)
     min_hold_ms = 0, field = grant_field, count_field = count_field, plain_id = id,
     plain_lease_ms = lease_ms}
   return true
+end
+
+-- For the fast path of a try-lock. Returns the TTL of a plain record whose owner differs from the
+-- one in count_field. Returns nil for any other lock, and if open_record would repair the TTL.
+local function read_busy_ttl(lock, count_field)
+  if redis.pcall('HLEN', lock) ~= N_PLAIN_FIELDS then return nil end
+  local fields = redis.call('HGETALL', lock)
+  -- HGETALL can return the two fields in either order. A count field is longer than a grant field.
+  local grant_at = #fields[1] == PLAIN_FIELD_LENGTH and 1 or 3
+  local grant_field, their_count_field = fields[grant_at], fields[4 - grant_at]
+  local lease_ms = string.match(fields[grant_at + 1], PLAIN_LEASE_PATTERN)
+  if not lease_ms or #grant_field ~= PLAIN_FIELD_LENGTH or
+     string.sub(their_count_field, 1, -PLAIN_FIELD_LENGTH) ==
+     string.sub(count_field, 1, -PLAIN_FIELD_LENGTH) then
+    return nil
+  end
+  local ttl_ms = redis.call('PTTL', lock)
+  return ttl_ms >= 0 and ttl_ms <= lease_ms + 0 and ttl_ms or nil
 end
 
 -- Returns nil if a hash is another library's lock: one owner with a count, or a Redisson read-write

@@ -81,7 +81,7 @@ end
 -- Lets scripts skip their checks for CHECK_US. The field is not replicated: a replica that is
 -- promoted behind a proxy would otherwise grant locks before it has noticed the failover.
 local function save_check(status, now_us)
-  local checked = (status.has_ledger and '-' or '') .. format_integer(now_us)
+  local checked = (lists_all_locks(status) and '-' or '') .. format_integer(now_us)
   pcall(redis.set_repl, redis.REPL_NONE)
   redis.pcall('HSET', status.key, 'checked', checked)
   pcall(redis.set_repl, redis.REPL_ALL)
@@ -125,7 +125,7 @@ local function update_status(key, client, doubt, may_save, now_us)
     if status.short_wait == RECOVERY_MAYBE_LOST then
       status.end_us = status.short_end + MAX_LATENCY_US
     end
-  elseif may_save and (is_protected or client.counter and not status.has_ledger) then
+  elseif may_save and (is_protected or client.counter and not lists_all_locks(status)) then
     save_check(status, now_us)
   end
   return status
