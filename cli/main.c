@@ -43,8 +43,8 @@ static const struct command {
 { "run", command_run, N_(
 "usage: pawl run [OPTION...] NAME -- COMMAND [ARG...]\n"
 "\n"
-"Acquire the lock NAME, run COMMAND, and release the lock when COMMAND and its descendants have\n"
-"exited. If the lock cannot be renewed, they are stopped before the lease expires.\n"
+"Acquire the lock NAME, run COMMAND, and release the lock when COMMAND and its background work\n"
+"have ended. If the lock cannot be renewed, they are stopped before the lease expires.\n"
 "\n"
 "  -w, --wait TIME|forever  wait timeout (default: forever); 0 or -n tries once\n"
 "  --lease TIME             how long the lock outlives a crash (default: 30s)\n"

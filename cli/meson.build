@@ -40,6 +40,7 @@ cli_sources = cli_shared_sources + files(
   'cmd/show.c',
   'cmd/verify.c',
   'common/hold_buckets.c',
+  'common/lingering.c',
   'common/lock_request.c',
   'common/turn.c',
   'run/child.c',
@@ -47,9 +48,12 @@ cli_sources = cli_shared_sources + files(
   'run/job_control.c',
   'run/job_tree.c',
   'run/lease_watch.c',
+  'run/leftovers.c',
   'run/run.c',
   'run/supervisor.c',
   'run/watched.c',
+  'sys/byte_lock.c',
+  'sys/pipes.c',
 )
 
 pawl_command = executable('pawl',

@@ -16,6 +16,7 @@
 #include <pawl_admin.h>
 
 #include "cmd/commands.h"
+#include "common/lingering.h"
 #include "common/lock_info.h"
 #include "common/options.h"
 #include "output/format.h"
@@ -550,6 +551,10 @@ static void check_lock(struct pawl_client *client, const char *name, bool has_sy
                    verdict_text(info, info->holders[0]));
         report_fix(_("if no holder is still working, run: %s"), hint_break(info, ""));
     } else {
+        const char *leftovers = lingering_describe(client, name, info);
+
+        if (leftovers != NULL)
+            report_add(LEVEL_WARN, "leftovers", "%s", leftovers);
         if (info->evicted)
             report_add(LEVEL_WARN, "evicted-lock", "%s",
                        _("Redis has evicted the key, but the lock is still held"));

@@ -254,7 +254,7 @@ int command_release(int argc, char **argv)
 static int hold_until_exit(struct hold_command *h)
 {
     int rc = watched_wait(&h->watched, h->signal_fd);
-    int code = exit_code_for(rc);
+    int code = h->watched.signal_code != 0 ? h->watched.signal_code : exit_code_for(rc);
     bool has_ended = rc == PAWL_OK || watched_stop(&h->watched, rc);
 
     if (!has_ended && code != EXIT_MAX_HOLD)

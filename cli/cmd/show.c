@@ -6,10 +6,13 @@
 #include <string.h>
 #include <sys/types.h>
 
+#include <jansson.h>
+
 #include <pawl.h>
 #include <pawl_admin.h>
 
 #include "cmd/commands.h"
+#include "common/lingering.h"
 #include "common/lock_info.h"
 #include "common/options.h"
 #include "output/format.h"
@@ -74,7 +77,7 @@ static void print_omitted(size_t total, size_t listed)
         (void)printf(_("  and %zu more\n"), total - listed);
 }
 
-static void print_lock(const struct pawl_lock_info *info)
+static void print_lock(const struct pawl_lock_info *info, const char *leftovers)
 {
     print_field(_("lock"), "%s", format_name(info->name, info->name_len));
     print_field(_("kind"), info->kind == PAWL_KIND_PAWL ? "%s" : _("%s of another client"),
@@ -90,6 +93,8 @@ static void print_lock(const struct pawl_lock_info *info)
         print_holder(info, info->holders[i]);
     }
     print_omitted(info->n_holders, info->holders_len);
+    if (leftovers != NULL)
+        print_field(_("leftovers"), "%s", leftovers);
     print_field(_("waiting"), "%zu", info->n_waiters);
     for (size_t i = 0; i < info->waiters_len; i++) {
         const struct pawl_owner_info *waiter = info->waiters[i];
@@ -101,6 +106,15 @@ static void print_lock(const struct pawl_lock_info *info)
     print_omitted(info->n_waiters, info->waiters_len);
     if (info->n_waiters > 0)
         (void)printf("  %s\n", _("More callers can be waiting inside these processes."));
+}
+
+static void print_json(const struct pawl_lock_info *info, const char *leftovers)
+{
+    json_t *object = info_json(info);
+
+    if (leftovers != NULL)
+        (void)json_object_set_new(object, "leftovers", json_string(leftovers));
+    json_print(object);
 }
 
 int command_show(int argc, char **argv)
@@ -118,9 +132,9 @@ int command_show(int argc, char **argv)
     if (rc != PAWL_OK)
         rc = print_failure(format_name(argv[optind], strlen(argv[optind])), rc);
     else if (common_options.json)
-        json_print(info_json(info));
+        print_json(info, lingering_describe(client, argv[optind], info));
     else
-        print_lock(info);
+        print_lock(info, lingering_describe(client, argv[optind], info));
     if (info != NULL && info->unconfirmed)
         print_notice("%s", unconfirmed_text(info));
     pawl_lock_info_free(info);

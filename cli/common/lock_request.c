@@ -9,6 +9,7 @@
 #include <pawl.h>
 #include <pawl_admin.h>
 
+#include "common/lingering.h"
 #include "common/lock_info.h"
 #include "common/options.h"
 #include "common/turn.h"
@@ -114,6 +115,7 @@ int lock_request_open(struct lock_request *request)
     int rc = owner != NULL ? pawl_owner_parse(owner, &request->owner)
                            : pawl_owner_new(request->args->label, &request->owner);
 
+    request->waiter_flag = -1;
     if (rc == PAWL_EOWNER && owner != NULL) {
         print_error(_("invalid owner or handle: pass the whole text that pawl printed"));
         return EXIT_USAGE;
@@ -142,12 +144,28 @@ int64_t lock_request_remaining_ms(const struct lock_request *request)
     return elapsed_ms < wait_ms ? wait_ms - elapsed_ms : 0;
 }
 
+/* A holder whose job has ended is no competitor, so a skip would hide that the job runs nowhere. */
+static void check_for_leftovers(struct lock_request *request)
+{
+    struct pawl_lock_info *info = NULL;
+
+    if (pawl_inspect(request->client, request->args->name, &info) == PAWL_OK)
+        request->busy_reason = lingering_describe(request->client, request->args->name, info);
+    request->has_leftovers = request->busy_reason != NULL;
+    pawl_lock_info_free(info);
+}
+
 static void finish_request(void *arg, int result, struct pawl_lock *lock)
 {
     struct lock_request *request = arg;
 
     request->state = REQUEST_IDLE;
     request->recheck_ms = 0;
+    if (request->waiter_flag >= 0)
+        close(request->waiter_flag);
+    request->waiter_flag = -1;
+    if (result == PAWL_EBUSY && request->busy_reason == NULL && !request->is_stuck)
+        check_for_leftovers(request);
     if (lock != NULL && request->args->owner != NULL && pawl_lock_hold_count(lock) == 1)
         print_notice(_("%s: the given owner did not hold the lock; acquired it again"),
                      request->args->display_name);
@@ -280,9 +298,9 @@ static bool may_repeat_job(const struct lock_request *request, int result)
 static void handle_inspection(struct lock_request *request, int result,
                               const struct pawl_lock_info *info)
 {
-    /* PAWL_EPARTIAL does not count as an outage. It is an error inside a script, such as a denied
-     * command, and a retry would fail in the same way. */
-    bool is_outage = is_transient(result) && result != PAWL_EPARTIAL;
+    /* PAWL_ESERVER does not count as an outage. The server has rejected the inspection, as for a
+     * denied command inside a script, and a retry would fail in the same way. */
+    bool is_outage = is_transient(result) && result != PAWL_ESERVER;
     bool lacks_competitor = result == PAWL_ENOTLOCKED || is_outage ||
                             (result == PAWL_OK && is_own_grant(request, info));
 
@@ -369,17 +387,18 @@ static void on_acquire_result(void *arg, int result, struct pawl_lock *lock)
 }
 
 /* Schedules another try for the turn, or reports the lock as busy if the wait timeout has ended.
- * The wait is explained at once: if the two runs are in one pipeline, it may never end. */
+ * A sibling does other work than this run, so it is no competitor, and no reason for a skip. */
 static void wait_for_turn(struct lock_request *request)
 {
-    if (lock_request_remaining_ms(request) == 0) {
+    if (lock_request_remaining_ms(request) == 0 && !request->needs_competitor &&
+        exit_code_mapped(EXIT_BUSY) != EXIT_OK) {
         request->busy_reason = _("another nested run holds the lock");
         finish_request(request, PAWL_EBUSY, NULL);
         return;
     }
     if (!request->turn_reported)
         print_notice(_("waiting for '%s': another nested run holds it; if both must run at once, "
-                       "as in a pipeline, give them --owner \"$PAWL_OWNER\""),
+                       "give them --owner \"$PAWL_OWNER\""),
                      request->args->display_name);
     request->turn_reported = true;
     request->state = REQUEST_WAITING_FOR_TURN;
@@ -406,6 +425,7 @@ static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
     } else {
         pawl_owner_free(request->owner);
         request->owner = NULL;
+        request->reenters = true;
         result = pawl_owner_parse(request->inherited_owner, &request->owner);
     }
     if (!is_failure(result)) {
@@ -438,6 +458,9 @@ void lock_request_start(struct lock_request *request)
         request->state = REQUEST_CHECKING_OWNER;
         rc = pawl_inspect_async(request->client, name, on_owner_checked, request);
     } else {
+        if (request->waiter_flag < 0 && options.wait_ms != PAWL_NO_WAIT && !request->reenters &&
+            request->args->owner == NULL)
+            request->waiter_flag = waiter_flag_raise(name);
         request->state = REQUEST_WAITING;
         rc = pawl_lock_acquire_async(request->client, name, &options, on_acquire_result, request,
                                      &request->request_id);
@@ -455,15 +478,19 @@ void lock_request_cancel(struct lock_request *request)
         finish_request(request, PAWL_ECANCELED, NULL);
 }
 
-static void report_holder(const char *name, const struct pawl_lock_info *info)
+static void report_holder(const struct lock_request *request, const struct pawl_lock_info *info)
 {
+    const char *name = request->args->display_name;
+    const char *leftovers = lingering_describe(request->client, request->args->name, info);
     const struct pawl_owner_info *first = info->holders[0];
     bool nested = false;
 
-    /* A key that never expires is reported even with --quiet, because a cron job could otherwise
-     * wait forever unnoticed. The "owner" of a key that is not a pawl lock is never printed,
-     * because it may be application data. */
-    if (never_expires(info))
+    /* Leftovers and a key that never expires are reported even with --quiet, because a cron job
+     * could otherwise wait forever unnoticed. The "owner" of a key that is not a pawl lock is never
+     * printed, because it may be application data. */
+    if (leftovers != NULL)
+        print_error(_("waiting for '%s': %s"), name, leftovers);
+    else if (never_expires(info))
         print_error(_("waiting for '%s': %s"), name, describe_foreign(info));
     else if (info->kind != PAWL_KIND_PAWL)
         print_notice(_("waiting for '%s': %s"), name, describe_foreign(info));
@@ -531,7 +558,7 @@ static void report_wait(void *arg, int result, struct pawl_lock_info *info)
         print_notice(_("waiting for '%s': granted, but not yet confirmed; replicas may be slow"),
                      request->args->display_name);
     else if (request->state == REQUEST_WAITING && result == PAWL_OK)
-        report_holder(request->args->display_name, info);
+        report_holder(request, info);
     else if (request->state == REQUEST_WAITING && request->args->options.wait_ms != 0)
         probe_store(request); /* not needed with --wait 0, where the acquire returns the error */
     pawl_lock_info_free(info);

@@ -64,7 +64,7 @@ struct lock_request {
     /* If this command runs inside a pawl run of the same lock, the owner with which it can re-enter
      * that lock. Otherwise NULL. */
     const char *inherited_owner;
-    const struct turn *turn; /* what the command needs before it may use inherited_owner */
+    struct turn *turn; /* what the command needs before it may use inherited_owner */
     /* Give up only if a competitor, meaning another owner, really holds the lock. If the acquire
      * fails without one, as in an outage or when no client wins a Redlock majority, keep trying
      * despite the wait timeout, for up to 2 minutes in total. Otherwise a scheduled job could be
@@ -78,6 +78,8 @@ struct lock_request {
     struct pawl_owner *owner;
     enum lock_request_state state;
     uint64_t request_id;
+    int waiter_flag; /* from waiter_flag_raise() while the request may wait, or else -1 */
+    bool reenters;   /* `owner` is that of the enclosing run */
     /* A granted lock that must not be used until the store has confirmed it. Valid in
      * REQUEST_CONFIRMING. */
     struct pawl_lock *unconfirmed;
@@ -95,6 +97,7 @@ struct lock_request {
     /* After PAWL_EBUSY: no ordinary holder was found, and nobody is known to have started the job.
      * The command then fails, even with --on-busy skip. */
     bool is_stuck;
+    bool has_leftovers; /* after PAWL_EBUSY: the holders' jobs have ended; see lingering.h */
     bool wait_reported;
     bool turn_reported;
     bool outage_reported;

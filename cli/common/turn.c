@@ -7,63 +7,134 @@
 #include <stdint.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/types.h>
+#include <unistd.h>
 
 #include "output/format.h"
 #include "output/message.h"
+#include "sys/byte_lock.h"
+#include "sys/clock.h"
+#include "sys/pipes.h"
+#include "sys/process.h"
 
-/* A record lock on this file creates nothing that pawl would have to remove, and the kernel frees
- * it even after SIGKILL. Every user can open the file, also in a hardened service. /dev/null would
- * not do: a daemon that is given it as its PID file locks all of its bytes. */
-#define TURN_FILE "/dev/zero"
-/* Lists the offsets that the enclosing nested runs have locked. */
+/* Lists the ranges that the enclosing nested runs use. */
 #define TURNS_VARIABLE "PAWL_TURNS"
-
-/* FNV-1a, shortened so that the result and the offsets after it fit in an off_t. */
-static uint64_t offset_for(const char *text)
-{
-    uint64_t hash = UINT64_C(0xcbf29ce484222325);
-
-    for (; *text != '\0'; text++)
-        hash = (hash ^ (unsigned char)*text) * UINT64_C(0x100000001b3);
-    return hash >> 2;
-}
+/* Reading the pipes is costly, but must be repeated: a filter may not have started yet. */
+#define SEARCH_PAUSE_MIN_NS (50 * NS_PER_MS)
+#define SEARCH_PAUSE_MAX_NS (2000 * NS_PER_MS)
 
 int turn_open(struct turn *turn, const char *owner, const char *name, bool is_shared)
 {
     const char *outer = getenv(TURNS_VARIABLE);
-    uint64_t offset = offset_for(format_text("%s %s", owner, name));
+    off_t range = byte_lock_range(format_text("%s %s", owner, name));
 
     if (outer == NULL)
         outer = "";
-    while (strstr(outer, format_text("%016" PRIx64, offset)) != NULL)
-        offset++;
-    *turn = (struct turn){ .fd = open(TURN_FILE, O_RDWR | O_CLOEXEC),
-                           .offset = (off_t)offset,
-                           .is_shared = is_shared };
+    while (strstr(outer, format_text("%016" PRIx64, (uint64_t)range)) != NULL)
+        range += BYTE_RANGE_LEN;
+    *turn = (struct turn){
+        .fd = byte_lock_open(), .range = range, .pid = getpid(), .is_shared = is_shared
+    };
     if (turn->fd < 0)
         return print_system_error(_("a nested run without --owner needs /dev/zero"));
-    if (setenv(TURNS_VARIABLE, format_text("%s%016" PRIx64 ",", outer, offset), 1) < 0)
+    if (setenv(TURNS_VARIABLE, format_text("%s%016" PRIx64 ",", outer, (uint64_t)range), 1) < 0)
         return print_system_error("setenv");
     return 0;
 }
 
-/* The lock belongs to the open file description, which the frontend and the supervisor share. */
-static bool set_lock(const struct turn *turn, short type)
+/* A run's byte shows its PID, and whether it is a reader. */
+static off_t own_byte(const struct turn *turn)
 {
-    struct flock byte = {
-        .l_type = type, .l_whence = SEEK_SET, .l_start = turn->offset, .l_len = 1
-    };
-
-    return fcntl(turn->fd, F_OFD_SETLK, &byte) == 0;
+    return turn->range + 2 * (off_t)turn->pid + turn->is_shared;
 }
 
-bool turn_try_acquire(const struct turn *turn)
+/* Returns the PID of a sibling with a byte from @start to before @end that is in the way, or 0. */
+static pid_t find_obstacle(const struct turn *turn, off_t start, off_t end)
 {
-    return set_lock(turn, turn->is_shared ? F_RDLCK : F_WRLCK);
+    while (start < end) {
+        struct flock found = byte_lock_find(turn->fd, start, end - start), earlier;
+        bool goes_together;
+        pid_t pid;
+
+        if (found.l_type == F_UNLCK)
+            return 0;
+        /* The kernel reports the locks in any order. */
+        while ((earlier = byte_lock_find(turn->fd, start, found.l_start - start)).l_type != F_UNLCK)
+            found = earlier;
+        start = MAX(found.l_start, start);
+        pid = (pid_t)((start - turn->range) / 2);
+        goes_together = turn->is_shared && start % 2 == 1;
+        for (size_t i = 0; i < turn->n_partners; i++)
+            goes_together |= turn->partners[i] == pid;
+        if (!goes_together)
+            return pid;
+        start++;
+    }
+    return 0;
+}
+
+/* Returns true if the run @sibling reads this run's output, or has filled this run's input. Until
+ * then, a sibling that writes to this run can end by itself, and keeps its turn alone. */
+static bool is_needed_by(const struct turn *turn, pid_t sibling)
+{
+    size_t n = 0;
+    struct process *list = session_list(&n);
+    bool *own = check_allocation(calloc(2 * n + 1, sizeof *own)), *other = own + n;
+    struct pipes pipes;
+    bool is_connected;
+
+    tree_select(list, n, turn->pid, own);
+    tree_select(list, n, sibling, other);
+    is_connected =
+        pipes_read(&pipes, list, n) && (pipes_flow(&pipes, own, other) ||
+                                        (turn->has_full_input && pipes_flow(&pipes, other, own)));
+    free(pipes.ends);
+    free(own);
+    free(list);
+    return is_connected;
+}
+
+/* Returns 0 with the turn, or else a sibling that is in the way. The first byte of the range keeps
+ * two siblings from deciding at once. The locks belong to the open file description, which the
+ * frontend and the supervisor share. */
+static pid_t enter(const struct turn *turn)
+{
+    pid_t obstacle = turn->pid;
+
+    if (!byte_lock_set(turn->fd, F_OFD_SETLKW, F_WRLCK, turn->range))
+        return obstacle;
+    obstacle = find_obstacle(turn, turn->range + 2, turn->range + BYTE_RANGE_LEN);
+    if (obstacle == 0 && !byte_lock_set(turn->fd, F_OFD_SETLK, F_WRLCK, own_byte(turn)))
+        obstacle = turn->pid;
+    (void)byte_lock_set(turn->fd, F_OFD_SETLK, F_UNLCK, turn->range);
+    return obstacle;
+}
+
+bool turn_try_acquire(struct turn *turn)
+{
+    pid_t obstacle;
+
+    while ((obstacle = enter(turn)) != 0) {
+        if (!turn->has_full_input && pipes_has_full_input())
+            turn->has_full_input = true;
+        else if (boot_ns() < turn->search_ns)
+            return false;
+        if (obstacle == turn->pid || !is_needed_by(turn, obstacle)) {
+            turn->search_pause_ns =
+                MIN(MAX(2 * turn->search_pause_ns, SEARCH_PAUSE_MIN_NS), SEARCH_PAUSE_MAX_NS);
+            turn->search_ns = boot_ns() + turn->search_pause_ns;
+            return false;
+        }
+        turn->search_ns = 0;
+        turn->partners = check_allocation(
+            reallocarray(turn->partners, turn->n_partners + 1, sizeof *turn->partners));
+        turn->partners[turn->n_partners++] = obstacle;
+    }
+    return true;
 }
 
 void turn_release(const struct turn *turn)
 {
-    (void)set_lock(turn, F_UNLCK);
+    (void)byte_lock_set(turn->fd, F_OFD_SETLK, F_UNLCK, own_byte(turn));
 }

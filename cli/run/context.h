@@ -68,8 +68,8 @@ struct run {
 /* Messages on the socket between the frontend and the supervisor. */
 enum run_message_type {
     RUN_SIGNAL,  /* to the supervisor: the frontend received a signal */
-    RUN_RESUMED, /* to the supervisor: the frontend is running again after RUN_STOPPED */
-    RUN_STOPPED, /* to the frontend: suspend yourself with this signal */
+    RUN_RESUMED, /* to the supervisor: the frontend is running after RUN_STOPPED */
+    RUN_STOPPED, /* to the frontend: suspend yourself with this signal; see job_control.h */
     RUN_STARTED, /* to the frontend: the job has joined your process group */
     RUN_SYNC,    /* to the frontend: forward your pending signals, and reply with RUN_SYNCED */
     RUN_SYNCED,  /* to the supervisor: all signals from before RUN_SYNC have been forwarded */
@@ -80,6 +80,7 @@ struct run_message {
     uint8_t type;
     uint8_t signo;
     uint8_t sent_to_group; /* the terminal sent the signal to the whole foreground group */
+    uint8_t n_continues;   /* with RUN_STOPPED: job_control.n_handled_continues */
 };
 
 /* Forks the supervisor and runs until it has exited. Returns the exit code of pawl run. */

@@ -40,40 +40,84 @@ bool job_control_is_duplicate(const struct job_control *control, const struct si
     return si->ssi_code == SI_KERNEL && getpgrp() == control->frontend_group;
 }
 
-/* A job in the frontend's process group may get SIGTSTP from the terminal and SIGCONT from the
- * shell, before the frontend's copy arrives here. Returns true if that copy could only undo a later
- * Ctrl-Z or fg. */
-static bool is_outdated(const struct job_control *control, pid_t job, int sig)
+/* Returns true if the job has stopped or continued since the last waitpid(). */
+static bool has_unseen_change(pid_t job, int *ret_code)
 {
     siginfo_t change = { .si_pid = 0 };
 
-    if (sig != SIGTSTP && sig != SIGCONT)
-        return false;
-    if (control->n_open_stops > 0)
-        return true;
     (void)waitid(P_PID, (id_t)job, &change, WSTOPPED | WCONTINUED | WNOHANG | WNOWAIT);
-    return sig == SIGCONT && (!control->is_job_stopped || change.si_pid != 0);
+    *ret_code = change.si_code;
+    return change.si_pid != 0;
 }
 
-void job_control_forward_signal(const struct job_control *control, pid_t job, int sig,
-                                bool sent_to_group)
+static bool is_job_stopped(const struct job_control *control, pid_t job)
+{
+    int code;
+
+    return has_unseen_change(job, &code) ? code == CLD_STOPPED : control->stop_signal != 0;
+}
+
+/* A job in the frontend's process group gets SIGCONT from the shell too. The frontend's copy can
+ * arrive here after the next Ctrl-Z, which it must not undo. */
+static bool forwards_continue(const struct job_control *control, pid_t job)
+{
+    return getpgid(job) != control->frontend_group || control->has_sent_stop;
+}
+
+void job_control_count_continue(struct job_control *control, pid_t job)
+{
+    control->n_continues++;
+    if (job <= 0 || forwards_continue(control, job) || !is_job_stopped(control, job))
+        control->n_handled_continues = control->n_continues;
+}
+
+void job_control_forward_signal(struct job_control *control, pid_t job, int sig, bool sent_to_group)
 {
     pid_t group = getpgid(job);
 
-    if (group == control->frontend_group && is_outdated(control, job, sig))
+    if (group == control->frontend_group &&
+        (sent_to_group || (sig == SIGTSTP && is_job_stopped(control, job))))
         return;
-    if (!sent_to_group || group != control->frontend_group)
-        (void)kill(group == job && (sent_to_group || sig == SIGCONT) ? -job : job, sig);
+    if (sig == SIGCONT && !forwards_continue(control, job))
+        return;
+    if (sig == SIGTSTP || sig == SIGCONT)
+        control->has_sent_stop = sig == SIGTSTP;
+    (void)kill(group == job && (sent_to_group || sig == SIGCONT) ? -job : job, sig);
     /* Continue a stopped job, which could not handle the SIGTERM otherwise. */
     if (sig == SIGTERM && tree_is_stopped(job))
         (void)kill(job, SIGCONT);
 }
 
-void job_control_on_job_continued(struct job_control *control)
+void job_control_on_job_change(struct job_control *control, int status)
 {
-    control->is_job_stopped = false;
-    if (control->run->has_terminal && getppid() == control->run->frontend)
+    control->stop_signal = WIFSTOPPED(status) ? WSTOPSIG(status) : 0;
+    control->has_job_changed = true;
+    control->has_sent_stop &= !WIFSTOPPED(status);
+    /* Something other than the shell may have resumed the job. */
+    if (WIFCONTINUED(status) && control->n_open_stops > 0 && control->run->has_terminal &&
+        getppid() == control->run->frontend)
         (void)kill(control->run->frontend, SIGCONT);
+}
+
+int job_control_take_stop(struct job_control *control)
+{
+    if (!control->has_job_changed || control->n_open_stops > 0)
+        return 0;
+    control->has_job_changed = false;
+    return control->stop_signal;
+}
+
+void job_control_on_frontend_resumed(struct job_control *control, pid_t job)
+{
+    int code;
+
+    control->n_open_stops--;
+    /* Without a new SIGCONT, the frontend could not be stopped, as when it is process 1. */
+    if (job <= 0 || control->n_handled_continues == control->n_continues ||
+        control->has_job_changed || has_unseen_change(job, &code))
+        return;
+    control->n_handled_continues = control->n_continues;
+    (void)kill(job, SIGCONT);
 }
 
 /* If the shell exits while pawl is stopped, sends SIGHUP and SIGCONT to the job's process group.

@@ -1,16 +1,12 @@
-/* Stops the job's processes, and handles those that outlive the job. See job_tree.h. */
+/* Stops the job's processes. See job_tree.h. */
 #include "run/job_tree.h"
 
 #include <signal.h>
 #include <stdbool.h>
 #include <stdint.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/param.h>
 #include <unistd.h>
 
-#include "common/options.h"
-#include "output/format.h"
 #include "output/message.h"
 #include "run/context.h"
 #include "run/lease_watch.h"
@@ -20,9 +16,6 @@
 #define KILL_REPEAT_NS (20 * NS_PER_MS)
 #define KILL_WARNING_NS (2000 * NS_PER_MS)
 #define LEFTOVER_DRAIN_NS (1000 * NS_PER_MS)
-/* Helpers that outlive the job only briefly are not reported, or cron would mail after each run. */
-#define LEFTOVER_REPORT_NS (2000 * NS_PER_MS)
-#define LEFTOVERS_NAMED_MAX 5
 
 /* Schedules SIGKILL for the end of the grace period, or earlier if the job would otherwise outlive
  * the lease. */
@@ -64,32 +57,6 @@ static void kill_job(struct job_tree *tree)
     }
 }
 
-/* Names the processes for which the lock is still held. One of them may be a daemon, such as
- * ssh-agent, that would keep the lock unnoticed until the maximum hold time. */
-static void report_leftovers(struct job_tree *tree)
-{
-    size_t n = 0;
-    struct process *all = tree_list(getpid(), 0, &n);
-    const char *names = n > 0 ? "" : "?";
-
-    tree->report_ns = 0;
-    for (size_t i = 0; i < MIN(n, LEFTOVERS_NAMED_MAX); i++)
-        names = format_text("%s%s%s (pid %ld)", names, i > 0 ? ", " : "",
-                            format_name(all[i].name, strlen(all[i].name)), (long)all[i].pid);
-    free(all);
-    if (n > LEFTOVERS_NAMED_MAX)
-        names = format_text(_("%s and %zu more"), names, n - LEFTOVERS_NAMED_MAX);
-    if (tree->run->leftover == LEFTOVER_DEFAULT || !common_options.quiet)
-        print_error(
-            _("%s: the job has exited; holding the lock until its background processes exit: %s. For a daemon, use --leftover leave or --leftover stop"),
-            tree->run->lock.display_name, names);
-}
-
-void job_tree_keep_leftovers(struct job_tree *tree)
-{
-    tree->report_ns = boot_ns() + LEFTOVER_REPORT_NS;
-}
-
 static void terminate_leftovers(struct job_tree *tree)
 {
     int n = signal_job(tree, SIGTERM);
@@ -118,11 +85,8 @@ void job_tree_stop_leftovers(struct job_tree *tree, bool may_drain)
 
 int64_t job_tree_check(struct job_tree *tree, int64_t now_ns)
 {
-    if (tree->kill_ns == 0) {
-        if (tree->report_ns != 0 && now_ns >= tree->report_ns)
-            report_leftovers(tree);
-        return tree->report_ns != 0 ? tree->report_ns : INT64_MAX;
-    }
+    if (tree->kill_ns == 0)
+        return INT64_MAX;
     /* A step of the wall clock can also shorten the lease while the job is being stopped. */
     if (tree->kill_ns > now_ns)
         schedule_kill(tree, tree->kill_ns - now_ns, now_ns);

@@ -13,10 +13,9 @@
 struct job_tree {
     const struct run *run;
     const struct lease_watch *lease;
-    pid_t pid;         /* the job's main process; the caller sets it to 0 after reaping it */
-    int64_t term_ns;   /* when the processes that have outlived the job receive SIGTERM, or 0 */
-    int64_t report_ns; /* when the processes that have outlived the job are named, or 0 */
-    int64_t kill_ns;   /* when the job's processes receive SIGKILL, or 0 if that is not planned */
+    pid_t pid;       /* the job's main process; the caller sets it to 0 after reaping it */
+    int64_t term_ns; /* when the processes that have outlived the job receive SIGTERM, or 0 */
+    int64_t kill_ns; /* when the job's processes receive SIGKILL, or 0 if that is not planned */
     bool kill_warning_printed;
 };
 
@@ -25,10 +24,8 @@ void job_tree_stop(struct job_tree *tree);
 /* Schedules SIGKILL for the next job_tree_check(), without a grace period. */
 void job_tree_skip_grace(struct job_tree *tree);
 
-/* Call one of these two when the job has exited and has left processes behind. The first lets them
- * run, and names them if they stay. The second stops them. With @may_drain, they first get a moment
- * to finish by themselves. */
-void job_tree_keep_leftovers(struct job_tree *tree);
+/* Stops the processes that have outlived the job. With @may_drain, they first get a moment to
+ * finish by themselves. */
 void job_tree_stop_leftovers(struct job_tree *tree, bool may_drain);
 
 /* Sends the signals and prints the messages that are due. Call it after each lease_watch_read().

@@ -23,6 +23,7 @@
 #include "sys/signals.h"
 
 #define SCAN_INTERVAL_MS 20
+#define CLEANUP_INTERVAL_MS 100
 #define KILL_TIMEOUT_NS (2000 * NS_PER_MS)
 
 int watched_open(struct watched *w)
@@ -89,6 +90,10 @@ int watched_wait(struct watched *w, int signal_fd)
 
         if (result != PAWL_OK)
             return result;
+        if (code != 0 && !w->no_stop) {
+            w->signal_code = code;
+            return PAWL_ECANCELED;
+        }
         if (code != 0) {
             print_notice(
                 _("%s: pawl hold was terminated; process %lld continues, and its lock will expire"),
@@ -123,6 +128,16 @@ static void borrow_stderr(const struct watched *w)
     }
 }
 
+/* After a signal to pawl hold, keeps the lock while the members of @tree clean up, as pawl run
+ * does for its job. Returns when they have exited or the lock ends. */
+static void await_cleanup(struct watched *w, struct foreign_tree *tree)
+{
+    int64_t next_ns;
+
+    while (foreign_tree_update(tree) && tree->n_members > 0 && check_lock(w, &next_ns) == PAWL_OK)
+        (void)pawl_client_dispatch(w->lease.request->client, CLEANUP_INTERVAL_MS);
+}
+
 /* Waits for the members of @tree to exit, and kills them when the grace period or the lease ends.
  * Returns false if some may have survived. */
 static bool await_or_kill(struct watched *w, struct foreign_tree *tree)
@@ -145,7 +160,8 @@ static bool await_or_kill(struct watched *w, struct foreign_tree *tree)
 
 bool watched_stop(struct watched *w, int result)
 {
-    const char *reason = loss_text(w->lease.lock, result);
+    const char *reason =
+        w->signal_code != 0 ? _("pawl hold was terminated") : loss_text(w->lease.lock, result);
     struct foreign_tree tree;
     struct process root;
     bool is_stopped;
@@ -166,6 +182,8 @@ bool watched_stop(struct watched *w, int result)
         w->lease.request->args->display_name, reason, (long long)w->pid);
     is_stopped = foreign_tree_open(&tree, &root, w->start_ticks);
     foreign_tree_signal(&tree, SIGTERM);
+    if (w->signal_code != 0)
+        await_cleanup(w, &tree);
     is_stopped &= await_or_kill(w, &tree);
     free(tree.members);
     if (!is_stopped)

@@ -67,6 +67,8 @@ int process_read(pid_t pid, struct process *ret_process)
                                      .is_interactive_shell = is_interactive_shell(pid, fields) };
     (void)snprintf(ret_process->name, sizeof ret_process->name, "%.*s", (int)(fields[2] - name - 1),
                    name + 1);
+    for (size_t i = 10; i <= 17; i++)
+        ret_process->activity += strtoull(fields[i], NULL, 10);
     /* A process shows as a zombie once its main thread has exited. If it has other threads (field
      * 20), it is still running. */
     if (ret_process->state == 'Z' && strtol(fields[20], NULL, 10) > 1)
@@ -198,6 +200,36 @@ struct process *tree_list(pid_t root, unsigned long long since, size_t *ret_n)
     if (all != NULL)
         *ret_n = drop_zombies(all, gather_descendants(all, n_all, 0, root, since));
     return all;
+}
+
+struct process *session_list(size_t *ret_n)
+{
+    size_t n_all = 0;
+    struct process *all = list_all(&n_all);
+    pid_t session = getsid(0);
+
+    if (all == NULL)
+        return NULL;
+    *ret_n = 0;
+    for (size_t i = 0; i < n_all; i++)
+        if (all[i].session == session)
+            all[(*ret_n)++] = all[i];
+    return all;
+}
+
+void tree_select(const struct process *list, size_t n, pid_t root, bool *selected)
+{
+    for (bool has_grown = true; has_grown;) {
+        has_grown = false;
+        for (size_t i = 0; i < n; i++) {
+            bool belongs = list[i].pid == root;
+
+            for (size_t parent = 0; parent < n && !belongs; parent++)
+                belongs = selected[parent] && list[parent].pid == list[i].parent;
+            has_grown |= belongs && !selected[i];
+            selected[i] |= belongs;
+        }
+    }
 }
 
 static bool is_stopped_or_traced(const struct process *p)

@@ -12,7 +12,9 @@ struct process {
     pid_t group;
     pid_t session;
     unsigned long long start; /* start time in clock ticks since boot; reveals a reused PID */
-    char state;               /* as in proc(5): 'T' stopped, 't' traced, 'Z' zombie */
+    /* Its page faults and CPU time, with those of its reaped children. They grow while it works. */
+    unsigned long long activity;
+    char state; /* as in proc(5): 'T' stopped, 't' traced, 'Z' zombie */
     bool is_interactive_shell;
     char name[16];
 };
@@ -40,6 +42,11 @@ bool tree_kill(pid_t root, unsigned long long since);
 /* Returns the live descendants of @root, parents first, or NULL with errno set. Subtrees that
  * started before @since are left out. The caller frees the array. */
 struct process *tree_list(pid_t root, unsigned long long since, size_t *ret_n);
+/* Returns the processes of the caller's session, or NULL with *@ret_n unchanged. The caller frees
+ * the array. */
+struct process *session_list(size_t *ret_n);
+/* Sets the elements of @selected that belong to @root and its descendants in @list. */
+void tree_select(const struct process *list, size_t n, pid_t root, bool *selected);
 /* Returns the job-control shell that can resume the caller's process group, or 0. */
 pid_t tree_find_shell(void);
 bool tree_is_stopped(pid_t pid);

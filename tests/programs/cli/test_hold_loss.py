@@ -88,6 +88,20 @@ def test_loss_stops_all_work(redis: Redis, tmp_path: Path, work: str, sig: int) 
         assert not (tmp_path / "after").exists()
 
 
+@pytest.mark.parametrize("trap", ["", "trap 'sleep 2; touch cleaned; exit' TERM;"])
+def test_terminated_hold_stops_the_script_and_then_releases(
+    redis: Redis, tmp_path: Path, trap: str
+) -> None:
+    with script(redis, tmp_path, f"{trap} {HOLD} k || exit; {WORK}; touch after") as shell:
+        os.kill(supervisor_of(redis), signal.SIGTERM)
+        await_true(lambda: not held(redis), "the release")
+        assert shell.poll() is not None
+        assert not survivors(tmp_path)
+        assert "pawl hold was terminated; stopping" in shell.stderr.read()
+        assert (tmp_path / "cleaned").exists() == bool(trap)
+        assert not (tmp_path / "after").exists()
+
+
 def test_script_can_clean_up_and_a_revoked_lock_is_released_afterwards(
     redis: Redis, tmp_path: Path
 ) -> None:

@@ -45,9 +45,27 @@ def job(env, top):
         ("run k -- sh -c 'run k -- work 1 & run k -- work 1; wait'", [], 2),
         ("run k -- run k -- work 1 & run k -- work 1; wait", [], 2),
         ("run -s k -- work 1 & run k -- work 1; wait", [], 2),
+        ("seq 3 | xargs -P 3 -I{} run --on-busy skip k -- work 2", [], 3),
+        ("run -n -E 0 k -- work 1 & run -n -E 0 k -- work 1; wait", [], 2),
+        ("printf 'a b c:\\n\\t+@run k -- work 2' | make -j3 -f- a b c | cat", [], 3),
+        ("(run k -- work 1 & run k -- work 1; wait) | run -q k -- cat", [], 2),
+        ("run k -- work 1 | run -q k -- cat & run k -- work 1 | run -q k -- cat; wait", [], 2),
         ("run --limit 2 k -- work 1 & run --limit 2 k -- work 1; wait", ["--limit", "2"], 2),
     ],
-    ids=["two", "xargs", "other-locks", "deeper", "uneven", "reader-and-writer", "one-permit"],
+    ids=[
+        "two",
+        "xargs",
+        "other-locks",
+        "deeper",
+        "uneven",
+        "reader-and-writer",
+        "skip",
+        "exit-0",
+        "make",
+        "into-a-run",
+        "two-pipelines",
+        "one-permit",
+    ],
 )
 def test_parallel_nested_runs_take_turns(job, top, line, options, n_runs):
     job(line, *options)
@@ -55,12 +73,10 @@ def test_parallel_nested_runs_take_turns(job, top, line, options, n_runs):
     assert read_file(f"{top}/count") == "\n" * n_runs
 
 
-@pytest.mark.parametrize(
-    "options, code", [("-n", BUSY), ("--wait 100ms", BUSY), ("--on-busy skip", 0)]
-)
-def test_lock_is_busy_while_another_nested_run_has_its_turn(job, top, options, code):
+@pytest.mark.parametrize("options", ["-n", "--wait 100ms"])
+def test_lock_is_busy_while_another_nested_run_has_its_turn(job, top, options):
     second = f"after holding run {options} k -- echo ran; echo $?"
-    assert job(f"run k -- hold & {second}; touch done; wait") == f"{code}\n"
+    assert job(f"run k -- hold & {second}; touch done; wait") == f"{BUSY}\n"
     assert "another nested run holds the lock" in read_file(f"{top}/log")
 
 
@@ -86,14 +102,30 @@ def test_nested_runs_in_another_store_need_no_turn(job):
     )
 
 
-def test_second_run_of_a_pipeline_says_at_once_how_to_share_the_lock(job, top):
-    pipeline = "run k -- sh -c 'echo >holding; exec yes' | after holding run -w 1s k -- head -1"
-    assert job(f"{pipeline}; echo $?") == f"{BUSY}\n"
-    first_line = read_file(f"{top}/log").splitlines()[0]
-    assert "waiting for 'k': another nested run" in first_line
-    assert '--owner "$PAWL_OWNER"' in first_line
-    shared = 'run --owner "$PAWL_OWNER" k'
-    assert job(f"{shared} -- yes | {shared} -- head -1") == "y\n"
+MANY = "run k -- seq 100000"
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        f"{MANY} | run k -- tail -1",
+        f"after holding {MANY} | run k -- sh -c 'echo >holding; tail -1'",
+        "run k -- sh -c 'echo >holding; seq 100000' | after holding run k -- tail -1",
+        f"{MANY} | gzip | gunzip | run k -- tail -1",
+        f"{MANY} | run k -- cat | run k -- tail -1",
+        f"run k -- {MANY} | run k -- run k -- tail -1",
+        f"bash -c 'run k -- tail -1 <({MANY})'",
+    ],
+    ids=["two", "reader-first", "writer-first", "filters", "three", "deeper", "substitution"],
+)
+def test_nested_runs_of_one_pipeline_go_together(job, line):
+    assert job(line) == "100000\n"
+
+
+def test_run_waits_for_an_earlier_stage_of_its_pipeline_that_can_end_by_itself(job, top):
+    job("run k -- sh -c 'echo line; work 1' | while read -r x; do run k -- work 1; done")
+    assert not Path(top, "overlap").exists()
+    assert read_file(f"{top}/count") == "\n\n"
 
 
 def test_killed_run_gives_up_its_turn(job):

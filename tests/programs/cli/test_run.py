@@ -89,6 +89,10 @@ def test_job_inherits_the_process_state(redis, top):
 
     plain, wrapped = look(), look(PAWL, "run", "k", "--")
     os.close(extra)
+    marker = wrapped["fds"].pop(
+        [fd >= 10 and name == "pipe" for fd, name in wrapped["fds"]].index(True)
+    )
+    assert marker not in plain["fds"]
     added = {
         name: wrapped["env"].pop(name)
         for name in ("PAWL_KEY", "PAWL_FENCE", "PAWL_OWNER", "PAWL_DEADLINE")

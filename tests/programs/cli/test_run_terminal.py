@@ -3,6 +3,10 @@
 import os
 import signal
 import termios
+import time
+import types
+
+import pytest
 
 from cases import skip_unless_permitted
 from clitest import (
@@ -12,6 +16,7 @@ from clitest import (
     Terminal,
     alive,
     await_renewals,
+    await_signals_read,
     await_text,
     await_true,
     environment,
@@ -138,6 +143,30 @@ def test_ctrl_z_is_not_undone_by_an_earlier_bg(redis, top):
         assert state_of(pid) == "T"
         os.kill(frontend, signal.SIGCONT)
         await_true(lambda: state_of(pid) == "S", "a SIGCONT for pawl alone resumes the job")
+        os.kill(pid, signal.SIGKILL)
+        await_true(lambda: not held(redis), "free")
+
+
+@pytest.mark.parametrize("lags", [True, False], ids=["slow-supervisor", "quick-signals"])
+def test_sigcont_for_pawl_undoes_the_sigtstp_before_it(redis, top, lags):
+    with shell_on(redis) as shell:
+        shell.type(f"pawl run k -- sh -c 'echo $$ >{top}/ready; exec sleep 60' &\n")
+        pid = int(await_text(f"{top}/ready"))
+        supervisor = parent_of(pid)
+        frontend = parent_of(supervisor)
+        for gap_s in [0] if lags else [0.00005 * 2**n for n in range(7)]:
+            if lags:
+                os.kill(supervisor, signal.SIGSTOP)
+            os.kill(frontend, signal.SIGTSTP)
+            if lags:
+                await_signals_read(types.SimpleNamespace(pid=frontend))
+            time.sleep(gap_s)
+            os.kill(frontend, signal.SIGCONT)
+            if lags:
+                await_signals_read(types.SimpleNamespace(pid=frontend))
+                os.kill(supervisor, signal.SIGCONT)
+            time.sleep(0.1)  # gives a wrong stop the time to happen
+            await_true(lambda: state_of(pid) == state_of(frontend) == "S", "both run")
         os.kill(pid, signal.SIGKILL)
         await_true(lambda: not held(redis), "free")
 
