@@ -186,7 +186,10 @@ def test_holder_paused_before_its_claim_or_its_write_is_rejected(shop):
     assert database.run("SELECT quantity FROM stock") == 9
 
 
-def test_holder_paused_after_its_check_commits_before_the_next_one_reads(shop):
+def test_holder_paused_after_its_check_commits_before_the_next_one_reads(shop, request):
+    """pawl sees the commit of a TransactionScope, so there it refuses the commit instead."""
+    is_ambient = request.node.callspec.id.endswith("-ambient")
+    outcome, stock = ("aborted", 10) if is_ambient else ("committed", 9)
     database, start = shop
     paused = start(SHORT_LEASE_S)
     assert (paused.next_step(), paused.next_step()) == ("read 10", "checked")
@@ -196,7 +199,7 @@ def test_holder_paused_after_its_check_commits_before_the_next_one_reads(shop):
     current.proceed()
     if database.count_waits:  # SQLite has only one writer at a time
         await_true(lambda: database.run(database.count_waits), "the claim to wait for the commit")
-    assert paused.next_step() == "committed"
-    assert current.read_step() == "read 9"
+    assert paused.next_step() == outcome
+    assert current.read_step() == f"read {stock}"
     assert (current.next_step(), current.next_step()) == ("checked", "committed")
-    assert database.run("SELECT quantity FROM stock") == 8
+    assert database.run("SELECT quantity FROM stock") == stock - 1

@@ -10,57 +10,54 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
-import copy
 import functools
+import importlib
 import os
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection, Hashable
+from types import FrameType
 from typing import Any, NamedTuple
 
-from ._errors import LockLost
-from ._owner import Owner
+from . import _sql, _stale
+from ._footprint import Footprint, Query, identify_database
+from ._transaction import Transaction, check_before_commit
 
 _ATTRIBUTE = "_pawl_transaction"
 # How long an async acquire waits for the thread that has called async_to_sync(), if that is busy.
 _CALLER_TIMEOUT_S = 0.5
 
 
-class Transaction:
-    """The locks of one open Django transaction. Like its connection, it belongs to one thread.
+class _Level(NamedTuple):
+    """The atomic() block that pawl treats as the transaction.
 
-    Attributes:
-        loss_checks: Functions that return the known loss of a lock that the transaction relies on.
-            If one of them returns a loss at the commit, the transaction is rolled back instead.
-        store_checks: Functions that run before those, and ask the store whether a lock is lost.
-            Each returns whether the store has replied.
-        at_end: Callbacks that run after the commit or rollback, such as releases.
-        after_releases: Callbacks that run after those.
-        mutex: Keeps the transaction from ending while another thread adds to `at_end`.
-        owners: The owner that the transaction's locks share, by connection and label.
-        kept: The holds that have ended and wait for the transaction, by connection and name.
-        users: The acquires in the transaction that may still be in use, by connection and name.
+    Django's TestCase wraps each test in a transaction that never commits. The outermost atomic()
+    inside it stands for the transaction, so that a test meets the same locks as production.
     """
 
-    def __init__(self, connection: Any) -> None:
-        self.loss_checks: list[Callable[[], LockLost | None]] = []
-        self.store_checks: list[Callable[[], bool]] = []
-        self.at_end = contextlib.ExitStack()
-        self.after_releases = self.at_end.enter_context(contextlib.ExitStack())
-        self.mutex = threading.RLock()
-        self.is_open = True
-        self.owners: dict[tuple[object, str], Owner] = {}
-        self.kept: dict[tuple[object, str], Any] = {}
-        self.users: dict[tuple[object, str], list[Any]] = {}
-        self._pid = os.getpid()
-        self._is_of_test = _is_in_test_case(connection)
+    savepoint: str | None = None  # None for a real transaction
+    is_of_test: bool = False  # the TestCase has opened it
+
+
+class DjangoTransaction(Transaction):
+    """Like its connection, it belongs to one thread."""
+
+    def __init__(self, connection: Any, level: _Level) -> None:
+        super().__init__()
+        self.level = level
+        self.footprint = Footprint()
         self._connection = connection
         self._thread = threading.get_ident()
         self._override(_ATTRIBUTE, self)
-        self._override("commit", functools.partial(self._commit, connection.commit))
-        self._override("rollback", functools.partial(self._end_with, connection.rollback))
-        self._override("close", functools.partial(self._end_with, connection.close))
+        wrappers: dict[str, Callable[..., None]] = {"close": self._end_with}
+        if level.savepoint:
+            wrappers["savepoint_commit"] = self._commit_savepoint
+            wrappers["savepoint_rollback"] = self._end_savepoint_with
+        else:
+            wrappers |= {"commit": self._commit, "rollback": self._end_with}
+        for name, wrapper in wrappers.items():
+            self._override(name, functools.partial(wrapper, getattr(connection, name)))
 
     @property
     def is_open_on_another_thread(self) -> bool:
@@ -73,11 +70,15 @@ class Transaction:
 
     @property
     def can_commit(self) -> bool:
-        """False after its end, for the transaction of a TestCase, and in a forked child."""
-        return self.is_open and not self._is_of_test and self._pid == os.getpid()
+        return super().can_commit and not self.level.is_of_test
 
-    def refuse_commit(self, error: LockLost) -> None:
-        self.loss_checks.append(lambda: copy.copy(error))
+    def hides(self, query: Query, since: float) -> bool:
+        return (
+            self.footprint.may_have_written
+            and query.connection is not self._connection.connection
+            and query.database == _database_of(self._connection)
+            and self.footprint.affects(query, since)
+        )
 
     def _override(self, name: str, value: object) -> None:
         """Set an attribute of the connection until the transaction ends."""
@@ -89,15 +90,18 @@ class Transaction:
         attributes[name] = value
 
     def _commit(self, commit: Callable[[], None]) -> None:
-        for ask_store in self.store_checks:
-            if not ask_store():
-                break  # do not wait for a silent store once per lock
-        for find_loss in self.loss_checks:
-            if error := find_loss():
-                # Roll back here, because atomic() does so only if commit() raises a DatabaseError.
-                self._roll_back()
-                raise error
-        self._end_with(commit)
+        try:
+            check_before_commit(self)
+        except BaseException:
+            # Roll back here, because atomic() does so only if commit() raises a DatabaseError.
+            self._roll_back()
+            raise
+
+        def commit_and_record() -> None:
+            commit()
+            self.has_committed = True
+
+        self._end_with(commit_and_record)
 
     def _roll_back(self) -> None:
         try:
@@ -113,50 +117,129 @@ class Transaction:
             # Release the locks only if the transaction has really ended. Inside atomic(), Django
             # refuses a call of commit() or rollback(), and the transaction continues.
             if not self._connection.in_atomic_block or self._connection.closed_in_transaction:
-                self._end()
+                self.end()
 
-    def _end(self) -> None:
-        with self.mutex:
-            self.is_open = False
+    def _commit_savepoint(self, commit: Callable[[str], None], savepoint: str) -> None:
+        if savepoint == self.level.savepoint:
+            try:
+                check_before_commit(self)
+            except BaseException:
+                self._connection.savepoint_rollback(savepoint)
+                raise
+        self._end_savepoint_with(commit, savepoint)
+
+    def _end_savepoint_with(self, method: Callable[[str], None], savepoint: str) -> None:
         try:
-            self.at_end.close()
+            method(savepoint)
         finally:
-            # Break the reference cycles between the transaction and its holds.
-            self.loss_checks, self.store_checks, self.kept, self.users = [], [], {}, {}
+            if savepoint == self.level.savepoint:
+                self.end()
 
 
-def _is_in_test_case(connection: Any) -> bool:
-    """Return whether Django's TestCase has opened the transaction, which then never commits."""
-    # Before Django 4.1, a TestCase marks no transaction, but turns this check off while it runs.
-    if not getattr(sys.modules["django.db.transaction"].Atomic, "_ensure_durability", True):
-        return True
+def _find_level(connection: Any) -> _Level:
+    if "django.test" not in sys.modules or not (depth := _count_blocks_of_test(connection)):
+        return _Level()
+    savepoints = [None, *connection.savepoint_ids]  # one for each atomic()
+    if inner := next(filter(None, savepoints[depth:]), None):
+        return _Level(inner)
+    return _Level(savepoints[:depth][-1], is_of_test=True)
+
+
+def _count_blocks_of_test(connection: Any) -> int:
+    """Return how many atomic() blocks a TestCase has opened: one for its class, and one per test."""
     blocks = getattr(connection, "atomic_blocks", ())
-    return any(getattr(block, "_from_testcase", False) for block in blocks)
+    if marked := sum(1 for block in blocks if getattr(block, "_from_testcase", False)):
+        return marked
+    # That mark is private. Without it, a TestCase is still found if it is calling this code.
+    test_case = getattr(sys.modules["django.test"], "TestCase", ())
+    frame: FrameType | None = sys._getframe()
+    while frame:
+        if frame.f_globals.get("__name__") == "django.test.testcases":
+            if isinstance(frame.f_locals.get("self"), test_case):
+                return 2
+            if issubclass(frame.f_locals.get("cls", object), test_case):
+                return 1
+        frame = frame.f_back
+    return 0
 
 
-def open_transaction(connection: Any) -> Transaction | None:
+def open_transaction(connection: Any) -> DjangoTransaction | None:
     """Return the transaction of the connection's outermost atomic(), if there is one."""
+    known: DjangoTransaction | None = vars(connection).get(_ATTRIBUTE)
     # With autocommit off, the transaction continues after atomic(), until a call of commit().
-    known: Transaction | None = vars(connection).get(_ATTRIBUTE)
-    if known or not connection.in_atomic_block or connection.closed_in_transaction:
+    if not connection.in_atomic_block or connection.closed_in_transaction:
         return known
-    return Transaction(connection)
+    level = _find_level(connection)
+    return known if known and known.level == level else DjangoTransaction(connection, level)
 
 
-def open_transactions() -> list[Transaction]:
+def _database_of(connection: Any) -> Hashable:
+    address = (connection.settings_dict[key] for key in ("HOST", "PORT", "NAME"))
+    return identify_database(connection.vendor, *address)
+
+
+def _follow_statements(execute: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a method of Django's cursor. Its execute_wrapper() covers only one connection."""
+
+    @functools.wraps(execute)
+    def check_and_execute(cursor: Any, sql: object, *args: object, **kwargs: object) -> Any:
+        connection = cursor.db
+        if _stale.reentries:
+            are_tables = functools.partial(_are_managed_tables, connection)
+            _stale.check(
+                Query(str(sql), connection.connection, _database_of(connection), are_tables)
+            )
+        if transaction := vars(connection).get(_ATTRIBUTE):
+            transaction.footprint.add(_sql.parse(str(sql)))
+        return execute(cursor, sql, *args, **kwargs)
+
+    return check_and_execute
+
+
+def _are_managed_tables(connection: Any, names: Collection[str]) -> bool:
+    return set(names) <= {name.lower() for name in connection.introspection.django_table_names()}
+
+
+def follow_atomic() -> None:
+    """Make each atomic() that begins inside a `with` block check that block's lock at the commit.
+
+    Django has no signal for the begin of a transaction, so pawl wraps Atomic.__enter__().
+    """
+    module: Any = sys.modules.get("django.db.transaction")
+    if not hasattr(module, "Atomic") or _ATTRIBUTE in vars(module.Atomic):
+        return
+    enter = module.Atomic.__enter__
+
+    @functools.wraps(enter)
+    def enter_and_watch(atomic: Any) -> Any:
+        result = enter(atomic)
+        try:
+            if Transaction.find_blocks():
+                if transaction := open_transaction(module.get_connection(atomic.using)):
+                    transaction.watch_blocks_of_caller()
+        except BaseException as error:
+            atomic.__exit__(type(error), error, error.__traceback__)
+            raise
+        return result
+
+    module.Atomic.__enter__ = enter_and_watch
+    cursor = importlib.import_module("django.db.backends.utils").CursorWrapper
+    for name in ("execute", "executemany"):
+        setattr(cursor, name, _follow_statements(getattr(cursor, name)))
+    setattr(module.Atomic, _ATTRIBUTE, True)
+
+
+def open_transactions() -> list[DjangoTransaction]:
     """Return the calling thread's transactions on all databases, or [] without Django."""
     connections = getattr(sys.modules.get("django.db"), "connections", None)
     if connections is None or not sys.modules["django.conf"].settings.configured:
         return []
-    # Skip unused databases because their drivers need not be installed.
-    if sys.modules["django"].VERSION >= (4, 1):
-        used = connections.all(initialized_only=True)
-    else:
-        used = [getattr(connections._connections, name, None) for name in connections]
+    # Skip unused databases, because their drivers need not be installed.
+    used = [getattr(connections._connections, name, None) for name in connections]
     return [found for each in used if each and (found := open_transaction(each))]
 
 
-def enclosing_transactions() -> list[Transaction]:
+def enclosing_transactions() -> list[DjangoTransaction]:
     """Return the transactions that can still commit the caller's work."""
     if "django.db" not in sys.modules:
         return []
@@ -174,7 +257,7 @@ async def find_sync_caller() -> None:
 
 
 class _Query(NamedTuple):
-    reply: concurrent.futures.Future[list[Transaction]]
+    reply: concurrent.futures.Future[list[DjangoTransaction]]
     deadline: float
 
 
@@ -196,19 +279,6 @@ def _ask_sync_caller() -> _Query | None:
             reply = executor.submit(open_transactions)
             vars(executor)[_ATTRIBUTE] = _Query(reply, time.monotonic() + _CALLER_TIMEOUT_S)
     return getattr(executor, _ATTRIBUTE, None)
-
-
-def refuse_commits(error: LockLost) -> LockLost:
-    """Make the calling thread's open transactions roll back, and return `error` for raising.
-
-    If the application catches the exception inside atomic(), Django sees no failure. It would then
-    commit the work that has lost its lock. A lock that was released normally stops no commit.
-    """
-    if error.reason == "released":
-        return error
-    for transaction in enclosing_transactions():
-        transaction.refuse_commit(error)
-    return error
 
 
 # A forked child inherits the state of atomic(), but never commits. Record its transactions before

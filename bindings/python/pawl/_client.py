@@ -9,8 +9,8 @@ import time
 from collections.abc import Callable
 
 from . import _native as native
-from ._atomic import enclosing_transactions
-from ._connection import SIGNAL_CHECK_S, Connector
+from ._connection import Connector
+from ._enclosing import enclosing_transactions
 from ._errors import AccessDenied, LockLost, StoreError, UsageError, check, logger
 from ._hold import Settings
 from ._lock import Lock
@@ -26,6 +26,7 @@ from ._options import (
 )
 from ._owner import Owner
 from ._records import Credentials, Event, LockInfo, Report, Stats, read_lock_info, read_report
+from ._waiters import SIGNAL_CHECK_S
 
 
 class Client(native.Unpicklable):
@@ -114,15 +115,14 @@ class Client(native.Unpicklable):
             grace: The time that the work gets to stop after max_hold, before the lock is released
                 by force. It is capped at a third of the lease. Default: 5 seconds.
             min_hold: The lock stays taken for this long after the grant, even if it is released.
-                If the holder crashes or its release does not reach the store, the lock ends with
-                its lease instead, so another process can repeat the job.
+                That also applies if the holder crashes.
             shared: Acquire as a reader: other readers may hold the lock, but no writer.
             limit: Acquire one of this many permits of a semaphore.
             renew: Whether the lease is renewed automatically. With False, the lock expires with its
                 lease, unless you call Handle.extend().
             reentrant: With False, this acquire waits even if an enclosing block or pawl.owner()
                 holds the lock, and nested code cannot re-enter the lock that it gets, except with
-                `owner`. A Django request or transaction still re-enters a lock that it has kept
+                `owner`. A request or transaction still re-enters a lock that it has kept
                 from an ended block, and calls of acquire_for_transaction() share their locks.
             label: A description that operators see with the lock: at most 96 bytes of UTF-8,
                 without control characters. It is ignored if the acquire uses an existing owner,
@@ -135,9 +135,9 @@ class Client(native.Unpicklable):
             cancel_on_loss: Whether those same events cancel an `async with` block or a decorated
                 coroutine function. A rejection by Fence or assert_held() only raises LockLost, so
                 that the rollback can run.
-            outlast_transaction: Whether an exclusive lock that would end inside a Django
-                transaction is kept until that transaction has ended. Pass False if the lock does
-                not protect the transaction's data, as for a cache.
+            outlast_transaction: Whether an exclusive lock that would end inside a transaction of
+                Django or SQLAlchemy is kept until that transaction has ended. Pass False if the
+                lock does not protect the transaction's data, as for a cache.
 
         Raises:
             UsageError: An option is out of range, or `owner` is combined with reentrant=False.
@@ -320,7 +320,7 @@ class Client(native.Unpicklable):
         logged and left to expire with its lease. Its holder is notified of a loss, unless the
         interpreter is exiting.
 
-        If the caller's Django transaction keeps a lock of this client, the client stays open until
+        If the caller's transaction keeps a lock of this client, the client stays open until
         that transaction has ended.
         """
         if not self._close_after_transaction():

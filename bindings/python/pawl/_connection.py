@@ -1,4 +1,4 @@
-"""Each process's libpawl client, and the dispatch thread that delivers its asynchronous results."""
+"""Each process's libpawl client, and the threads that receive its asynchronous results."""
 
 from __future__ import annotations
 
@@ -6,15 +6,16 @@ import _thread
 import asyncio
 import atexit
 import collections
+import contextlib
 import ctypes
 import functools
 import itertools
 import logging
 import math
 import os
+import queue
 import selectors
 import sys
-import threading
 import time
 import weakref
 from collections.abc import Callable
@@ -22,13 +23,13 @@ from typing import Any, Protocol, TypeVar
 
 from . import _credentials, _green
 from . import _native as native
+from ._calls import Calls, Completion
 from ._errors import MAX_HOLD_ADVICE, UsageError, check, logger
+from ._loop_watch import LoopWatch
 from ._records import Event
+from ._waiters import Waiter, call_in_loop
 
 _Result = TypeVar("_Result")
-# The callback of an asynchronous call. It receives libpawl's result code, and the address of the
-# native lock if one was acquired.
-Completion = Callable[[int, "int | None"], None]
 
 _LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
 _LOG_KINDS = {
@@ -39,13 +40,14 @@ _LOG_KINDS = {
 # Only the log gives this advice. Code that gets LockLost is still running, so it has not missed its
 # release.
 _MISSED_RELEASE_ADVICE = "if the work has already ended, release() was not called: use `with`"
-# Blocking waits wake up this often to let Python handle signals. On Windows, Ctrl-C does not
-# interrupt a wait.
-SIGNAL_CHECK_S = 0.2
 _GREEN_POLL_S = 0.05
-# The most completed calls that are collected before their callers are woken. Under load, one
-# dispatch can go on for thousands of calls.
-_BATCH_MAX = 32
+# The handoff of a hot lock gives this many results. A cork would only delay the next release.
+_HANDOFF_RESULTS = 2
+# How often the dispatch thread looks for results that a blocked or stopped event loop has left.
+_STANDBY_S = 0.1
+# How long the dispatch thread goes on receiving all results after the last call that needed it.
+# libpawl expects a thread that has just dispatched to come back, so each change delays a reply.
+_LINGER_MS = 100
 # How long the interpreter's exit waits for a client to close. Without a limit, a stuck credentials
 # callback or log handler would hang the exit.
 _EXIT_TIMEOUT_S = 5
@@ -63,72 +65,12 @@ class LossListener(Protocol):
     def _on_loss(self, result: int) -> None: ...
 
 
-class ThreadWaiter:
-    """Lets a thread or greenlet wait until an asynchronous libpawl call has completed.
-
-    threading.Event is not used, because an exception from a signal handler could leave its internal
-    lock locked.
-    """
-
-    def __init__(self, connection: Connection) -> None:
-        self._connection = connection
-        # wait() polls this flag, so it returns even if a signal kills the greenlet that should
-        # release _pending.
-        self._is_done = False
-        self._pending = threading.Lock()
-        self._pending.acquire()
-
-    def wake(self) -> None:
-        self._is_done = True
-        self._connection.run_or_defer(self._pending.release)
-
-    def wait(self) -> None:
-        while not self._is_done:
-            self._pending.acquire(timeout=SIGNAL_CHECK_S)
-
-
-class TaskWaiter:
-    """Lets an asyncio task await `future` until an asynchronous libpawl call has completed."""
-
-    def __init__(self) -> None:
-        self.future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-
-    def wake(self) -> None:
-        call_in_loop(self.future.get_loop(), _resolve, [self.future])
-
-
-Waiter = ThreadWaiter | TaskWaiter
-
-
-def _resolve(futures: list[asyncio.Future[None]]) -> None:
-    for future in futures:
-        if not future.done():
-            future.set_result(None)
-
-
-def _wake_all(waiters: list[Waiter]) -> None:
-    """Wake each event loop only once, because a wakeup costs more than the rest of a completion."""
-    by_loop: dict[asyncio.AbstractEventLoop, list[asyncio.Future[None]]] = {}
-    for waiter in waiters:
-        if isinstance(waiter, TaskWaiter):
-            by_loop.setdefault(waiter.future.get_loop(), []).append(waiter.future)
-        else:
-            waiter.wake()
-    for loop, futures in by_loop.items():
-        call_in_loop(loop, _resolve, futures)
-
-
-def call_in_loop(
-    loop: asyncio.AbstractEventLoop, function: Callable[..., object], *arguments: object
-) -> None:
-    try:
-        loop.call_soon_threadsafe(function, *arguments)
-    except RuntimeError:  # the loop is closed
-        return
-
-
 class Connection:
-    """A libpawl client, and the dispatch thread that runs its completion callbacks.
+    """A libpawl client, and the dispatch thread that receives its results and loss events.
+
+    One event loop at a time can watch for results itself, which saves a thread switch for each. The
+    dispatch thread stands by while all pending calls belong to that loop. More loops do not watch,
+    because every result would wake all of them.
 
     Under gevent and eventlet, the dispatch thread is a greenlet.
     """
@@ -142,8 +84,6 @@ class Connection:
         self.is_green = _green.is_active()
         # Whether the last acquire got a normal reply from the store: granted or busy.
         self.store_responds = False
-        # True once a database has rejected a holder. Until then, no acquire searches for one.
-        self.has_seen_rejection = False
         self.ids = itertools.count(1)
         # All pending and held handles, by id. The reference keeps the garbage collector from
         # freeing a handle. Without it, `if lock.try_acquire(): work()` would release the lock
@@ -154,10 +94,10 @@ class Connection:
         self.repeated_tries: collections.Counter[str] = collections.Counter()
         self.on_event = native.EventCallback(self._on_event)
         self._on_log = native.LogCallback(self._log)
-        self._on_acquired = native.AcquireCallback(self._complete)
-        self._on_released = native.DoneCallback(self._complete)
-        self._completions: dict[int, tuple[Completion, Waiter]] = {}
-        self._batch: list[Waiter] = []  # of completed calls; only the dispatch thread uses it
+        self._calls = Calls()
+        self._watch: Callable[[], LoopWatch | None] = lambda: None  # a weak reference
+        self._standby_ends: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._sleeps_until_woken = False  # the dispatch thread stands by without a timeout
         # Functions that other threads have queued for the dispatch thread.
         self._deferred: collections.deque[Callable[[], object]] = collections.deque()
         self._pid = os.getpid()
@@ -165,6 +105,9 @@ class Connection:
 
         options = native.ClientOptions.from_buffer_copy(shared_options)
         options.log = self._on_log
+        # An eager call can wait for its reply, and would block all other greenlets meanwhile.
+        if not self.is_green:
+            options.flags |= native.EAGER
         if credentials:
             options.credentials = self._on_credentials = native.CredentialsCallback(
                 functools.partial(self._supply, _credentials.CredentialsSource(credentials))
@@ -177,6 +120,9 @@ class Connection:
         # acquire that waits.
         needed = native.CAP_FIFO | native.CAP_FAST_TRY
         self.may_try_first = (native.client_capabilities(self._pointer) & needed) == needed
+        # On Windows the descriptor is a socket, which the default event loop cannot watch. With the
+        # file store, a thread that dispatches may also do disk I/O, which would block the loop.
+        self._may_watch = not (self.is_green or os.name == "nt" or url.lower().startswith(b"file:"))
         _open.add(self)
         try:
             # Do not use threading.Thread. Its bookkeeping fails if gevent or eventlet patches
@@ -220,27 +166,92 @@ class Connection:
         completion: Completion,
         waiter: Waiter,
     ) -> None:
-        number = next(self.ids)
-        self._completions[number] = completion, waiter
-        if result := self.call(
-            native.acquire_async, names, count, options, self._on_acquired, number, cancel_id
-        ):
-            self._fail(number, result)
+        number = self._expect(completion, waiter)
+        result = self.call(
+            self._variant_of(native.acquire_async),
+            ctypes.byref(names),
+            ctypes.c_size_t(count),
+            ctypes.byref(options),
+            self._calls.on_acquired,
+            ctypes.c_void_p(number),
+            ctypes.byref(cancel_id),
+        )
+        self._after_start(number, result)
 
-    def start_release(
-        self, pointer: native.LockPointer, completion: Completion, waiter: Waiter
+    def start_for_lock(
+        self,
+        function: native.AsyncFunction,
+        pointer: native.LockPointer,
+        completion: Completion,
+        waiter: Waiter,
     ) -> None:
-        number = next(self.ids)
-        self._completions[number] = completion, waiter
-        if result := native.lock_release_async(pointer, self._on_released, number):
-            self._fail(number, result)
+        """Start an asynchronous libpawl call that takes only a lock, such as its release."""
+        number = self._expect(completion, waiter)
+        start = self._variant_of(function)
+        self._after_start(number, start(pointer, self._calls.on_done, ctypes.c_void_p(number)))
 
-    def _fail(self, number: int, result: int) -> None:
-        """End a call whose callback libpawl will not run."""
-        if pending := self._completions.pop(number, None):
-            completion, waiter = pending
-            completion(result, None)
-            waiter.wake()
+    def cancel(self, cancel_id: ctypes.c_uint64) -> None:
+        """Cancel an acquire. If it is granted already, its completion must release the lock."""
+        self.call(native.cancel, cancel_id)
+        self._wake()  # the caller's event loop may never run again
+
+    def _expect(self, completion: Completion, waiter: Waiter) -> int:
+        number = next(self.ids)
+        is_watched = waiter.loop is not None and self._is_watched_by(waiter.loop)
+        self._calls.add(number, completion, waiter, is_watched)
+        return number
+
+    def _variant_of(self, function: native.AsyncFunction) -> Callable[..., int]:
+        return function.quick if len(self._calls.pending) > 1 else function.lone
+
+    def _after_start(self, number: int, result: int) -> None:
+        """Deliver the call's result if it is there already, or else see that a thread will."""
+        calls = self._calls
+        if result:
+            calls.fail(number, result)
+        if not calls.deliver_own(number) and (self._sleeps_until_woken or calls.unwatched):
+            self._end_standby()
+
+    # ---- The watching event loop ----
+
+    def _is_watched_by(self, loop: asyncio.AbstractEventLoop) -> bool:
+        """Return whether the running loop watches for results. Start that if no other loop does."""
+        watch = self._watch()
+        if watch and watch.loop is loop:
+            return True
+        if not self._may_watch or (watch and watch.loop.is_running()):
+            return False
+        fd = self.call(native.client_fd)
+        try:
+            self._watch = weakref.ref(LoopWatch(loop, fd, self._dispatch_in_loop))
+        except (
+            NotImplementedError,
+            OSError,
+        ):  # no add_reader(), no descriptors, or a closed client
+            return False
+        if self._pointer is None:  # the client has closed meanwhile
+            self._stop_watch()
+        elif not self._sleeps_until_woken:
+            self._wake()  # so that the dispatch thread stops competing for the results
+        return True
+
+    def _dispatch_in_loop(self, watch: LoopWatch) -> None:
+        try:
+            # The dispatch fails if the client is closed, or if this is a forked child.
+            if watch is not self._watch() or self.call(native.client_dispatch_with_gil, 0) < 0:
+                watch.stop()
+            elif self._calls.deliver(watch.loop) > _HANDOFF_RESULTS:
+                # Each resumed task would write its next request separately, on the loop's thread.
+                # Collect the requests until all have run. If one blocks, the cork expires.
+                self.call(native.client_cork, 1)
+                watch.loop.call_soon(self.call, native.client_cork, 0)
+        except BaseException:
+            self._wake()  # a signal handler has raised, so the dispatch thread must deliver the rest
+            raise
+
+    def _stop_watch(self) -> None:
+        if watch := self._watch():
+            call_in_loop(watch.loop, watch.stop)
 
     # ---- Callbacks on other threads ----
 
@@ -286,38 +297,55 @@ class Connection:
         if event in (native.EVENT_EXPIRING, native.EVENT_LOST):
             if handle := self.handles.get(handle_id):
                 self._deferred.append(functools.partial(handle._on_loss, result))
-                self.call(native.client_wake)
-            if event == native.EVENT_LOST:
+                self._wake()
+            # The store may still have a rejected lock, whose holder must learn of a later loss.
+            if event == native.EVENT_LOST and result != native.ELOST_FENCED:
                 self.handles.pop(handle_id, None)
 
     # ---- The dispatch thread ----
 
-    def _complete(self, number: int, result: int, address: int | None = None) -> None:
-        if pending := self._completions.pop(number, None):
-            completion, waiter = pending
-            completion(result, address)
-            self._batch.append(waiter)
-            if len(self._batch) >= _BATCH_MAX:
-                self._wake_batch()
+    def _wake(self) -> None:
+        """Make the dispatch thread deliver the results, and run the deferred functions."""
+        self.call(native.client_wake)
+        self._end_standby()
 
-    def _wake_batch(self) -> None:
-        waiters, self._batch = self._batch, []
-        _wake_all(waiters)
+    def _end_standby(self) -> None:
+        if not self.is_green and self._standby_ends.empty():
+            self._standby_ends.put(None)
+
+    def _stand_by(self) -> None:
+        # Set the flag before looking for calls. A caller adds its call before it reads the flag.
+        self._sleeps_until_woken = True
+        self._sleeps_until_woken = not self._calls.pending
+        with contextlib.suppress(queue.Empty):
+            self._standby_ends.get(timeout=None if self._sleeps_until_woken else _STANDBY_S)
+        self._sleeps_until_woken = False
 
     def _dispatch(self, wait_ms: int) -> None:
         native.client_dispatch(self._address, wait_ms)
-        self._wake_batch()
+        self._calls.deliver()
 
     def _run(self) -> None:
         try:
             if self.is_green:
                 self._dispatch_in_greenlet()
             else:
-                while not self._closing:
-                    self._dispatch(native.FOREVER)
-                    self._run_deferred()
+                self._dispatch_in_thread()
         finally:
             self._shut_down()
+
+    def _dispatch_in_thread(self) -> None:
+        lingers_until = 0.0
+        while not self._closing:
+            if self._calls.unwatched or not self._watch():
+                self._dispatch(native.FOREVER)
+                lingers_until = time.monotonic() + _LINGER_MS / 1000
+            elif time.monotonic() < lingers_until:
+                self._dispatch(_LINGER_MS)
+            else:
+                self._stand_by()
+                self._dispatch(0)
+            self._run_deferred()
 
     def _dispatch_in_greenlet(self) -> None:
         with selectors.DefaultSelector() as selector:
@@ -353,13 +381,16 @@ class Connection:
             if self._pid == os.getpid():
                 while in_use() is not None:
                     time.sleep(0.001)
+                self._stop_watch()
                 native.client_detach(self._address)
+                self._calls.deliver()
                 self._notify_holders()
         finally:
             _open.discard(self)
-            self._wake_batch()
-            for number in self._completions.copy():
-                self._fail(number, native.ECLOSED)
+            self._calls.deliver()
+            for number in self._calls.pending.copy():
+                self._calls.fail(number, native.ECLOSED)
+            self._calls.deliver()
 
     def _notify_holders(self) -> None:
         # The client has closed, so nothing renews its locks. Report each as lost, unless the
@@ -379,7 +410,7 @@ class Connection:
         This takes no Python lock, so a finalizer can call it on any thread without a deadlock.
         """
         self._closing = True
-        self.call(native.client_wake)
+        self._wake()
 
     def close(self, exiting: bool = False) -> None:
         self._exiting = exiting

@@ -38,6 +38,7 @@ class LockLost(Error):
     """
 
     reason: str = ""
+    _has_stopped_commit = False  # pawl has rolled back a transaction for this loss
 
 
 class StoreError(Error):
@@ -70,6 +71,7 @@ LOSS_REASONS = {
     native.ELOST_MAX_HOLD: "max_hold",
     native.EXPIRING: "max_hold",
     native.ELOST_REVOKED: "revoked",
+    native.ELOST_FENCED: "fenced",
     native.ENOTHELD: "released",
     native.ECLOSED: "closed",
 }
@@ -104,16 +106,16 @@ def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0, cause: str =
     return error
 
 
-def error_for(result: int, names: tuple[str, ...] = ()) -> Error:
+def error_for(result: int, names: tuple[str, ...] = (), saved_detail: bytes | None = None) -> Error:
     """Create the exception for the result of a failed libpawl call.
 
-    Call this right after the failure and on the same thread, because libpawl's error detail is
-    thread-local, and the next call can overwrite it.
+    Without `saved_detail`, call this right after the failure and on the same thread, because
+    libpawl's error detail is thread-local, and the next call can overwrite it.
     """
     if result in LOSS_REASONS and result != native.ECLOSED:
         return loss(result, names)
-    has_detail = result != native.ECLOSED
-    detail = native.error_detail().decode(errors="replace") if has_detail else ""
+    raw_detail = native.error_detail() if saved_detail is None else saved_detail
+    detail = raw_detail.decode(errors="replace") if result != native.ECLOSED else ""
     result_class = native.result_class(result)
     error: Error
     if result == native.EBUSY:

@@ -5,7 +5,7 @@ import re
 from typing import Any, Literal, Protocol
 
 from . import _native as native
-from ._atomic import refuse_commits
+from ._enclosing import refuse_commits
 from ._errors import LockLost, UsageError, describe
 from ._handle import Handle
 
@@ -164,8 +164,8 @@ class Fence:
             raise self._rejection()
         # After a rejection, the database can still accept another resource or another transaction.
         # That work would commit, and then be reported as failed.
-        if self._handle._is_rejected:
-            self._handle._raise_if_lost()
+        if (lost := self._handle._find_loss()) and lost.reason == "fenced":
+            raise refuse_commits(lost)
 
     def _rejection(self) -> LockLost:
         error = LockLost(

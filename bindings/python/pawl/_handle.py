@@ -9,12 +9,12 @@ from collections.abc import Iterator
 from typing import cast
 
 from . import _native as native
-from . import _request, _transaction
-from ._atomic import refuse_commits
+from . import _assertion, _request
 from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
+from ._enclosing import refuse_commits
 from ._errors import LOSS_REASONS, LockLost, StoreError, UsageError, check, describe, loss
 from ._hold import Hold
-from ._names import to_text
+from ._names import encode_name, to_text
 from ._options import LEASE, Duration
 
 
@@ -34,7 +34,7 @@ class Handle(Hold, BlockManager["Handle"]):
 
         For a multi-key lock, it is the first name in bytewise order, to which `token` belongs.
         """
-        return to_text(native.lock_name(self._pointer))
+        return min([to_text(native.lock_name(self._pointer)), *self._borrowed], key=encode_name)
 
     @property
     def token(self) -> int:
@@ -43,6 +43,8 @@ class Handle(Hold, BlockManager["Handle"]):
         A database can use it to reject the writes of an earlier holder. A re-entry has the same
         token as the outer acquire.
         """
+        if self._borrowed:
+            return self.token_for(self.name)
         return int(native.lock_token(self._pointer))
 
     @property
@@ -60,19 +62,21 @@ class Handle(Hold, BlockManager["Handle"]):
         """For how many seconds the lock stays held even if every further renewal fails."""
         if self._losses and self._losses[0].reason != "max_hold":
             return 0
-        return int(native.lock_remaining_ms(self._pointer)) / 1000
+        return min(int(native.lock_remaining_ms(h._pointer)) for h in self._with_lenders()) / 1000
 
     @property
     def held(self) -> bool:
         """Whether the lock is held and has not reached its maximum hold time.
 
         This does not contact the store, so it can still be true for a lock that was deleted there
-        since the last renewal.
+        since the last renewal. It is false after release(), even while a transaction keeps the lock.
         """
-        return not self._losses and native.lock_check(self._pointer) == native.OK
+        self._adopt_losses()
+        is_wanted = not self._is_kept and not self._losses
+        return is_wanted and native.lock_check(self._pointer) == native.OK
 
     def check(self) -> None:
-        """Raise an exception unless `held` is true. Does not contact the store.
+        """Raise an exception unless the lock is held, or kept by a transaction. Sends no request.
 
         Raises:
             LockLost: The lock is lost or released, or its maximum hold time is reached.
@@ -104,7 +108,7 @@ class Handle(Hold, BlockManager["Handle"]):
         """
         try:
             with self._asserting() as sql:
-                _transaction.run(cursor, sql)
+                _assertion.run(cursor, sql)
         except LockLost as error:
             # A failed check alone proves no loss. A transaction whose snapshot is older than the
             # grant fails too, and its retry can succeed.
@@ -117,16 +121,16 @@ class Handle(Hold, BlockManager["Handle"]):
         """Like assert_held(), for an asynchronous connection of psycopg, asyncpg or SQLAlchemy."""
         try:
             with self._asserting() as sql:
-                await _transaction.run_async(connection, sql)
+                await _assertion.run_async(connection, sql)
         except LockLost as error:
             if error.reason == "fenced":
-                if await asyncio.to_thread(self._has_ended_in_store):
+                if await self._has_ended_in_store_async():
                     self._reject(error)
             raise
 
     @contextlib.contextmanager
     def _asserting(self) -> Iterator[str]:
-        sql = _transaction.assert_sql(self._pointer, self.names)
+        sql = "; ".join(_assertion.assert_sql(h._pointer, h.names) for h in self._with_lenders())
         # After the maximum hold time, the lock stays in the database for a grace period, so the SQL
         # check would pass. Raise now. Otherwise the work would commit, and only then be reported as
         # failed.
@@ -136,7 +140,7 @@ class Handle(Hold, BlockManager["Handle"]):
         try:
             yield sql
         except Exception as error:
-            if translated := _transaction.translate(error, self.names):
+            if translated := _assertion.translate(error, self.names):
                 if isinstance(translated, LockLost):
                     refuse_commits(translated)
                 raise translated from error
@@ -150,12 +154,15 @@ class Handle(Hold, BlockManager["Handle"]):
             StoreError: The request failed, or check() raises it too. `remaining` tells for how
                 long the lock is still held.
         """
+
+        def extend_all() -> None:
+            for hold in self._with_lenders():
+                self._raise_unless_ok(native.lock_extend(hold._pointer, lease_ms))
+
         lease_ms = LEASE.to_ms(lease)
         self._raise_if_lost()
         with self._checking_afterwards():
-            self._connection.blocking(
-                lambda: self._raise_unless_ok(native.lock_extend(self._pointer, lease_ms))
-            )
+            self._connection.blocking(extend_all)
 
     async def extend_async(self, lease: Duration) -> None:
         """Like extend(), without blocking the event loop."""
@@ -167,7 +174,7 @@ class Handle(Hold, BlockManager["Handle"]):
         """Report a loss in place of a success or a StoreError, which both imply a held lock.
 
         The lock can end while a result from another thread waits for a blocked event loop. A loss
-        that the other thread raised is checked again, to stop this thread's Django transactions.
+        that the other thread raised is checked again, to stop this thread's transactions.
         """
         try:
             yield

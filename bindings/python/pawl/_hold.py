@@ -14,8 +14,8 @@ from ctypes import byref, c_size_t
 from typing import NamedTuple, TypeVar
 
 from . import _native as native
-from ._atomic import Transaction, enclosing_transactions, refuse_commits
-from ._connection import Connection, Connector, TaskWaiter, ThreadWaiter, Waiter
+from ._connection import Connection, Connector
+from ._enclosing import refuse_commits
 from ._errors import (
     LOSS_REASONS,
     Error,
@@ -26,15 +26,20 @@ from ._errors import (
     logger,
     loss,
 )
+from ._keepable import Keepable
 from ._names import Name, encode_name, to_text
-from ._owner import Owner, scope_owner
-from ._records import Event, EventKind, read_lock_info
+from ._owner import Owner
+from ._records import Event, EventKind
+from ._transaction import Wait
+from ._waiters import TaskWaiter, ThreadWaiter, Waiter
 
 _Argument = TypeVar("_Argument")
 # An acquire with a shorter wait timeout than this skips the first try on the caller's thread. If
 # the store has just failed, that try alone takes several seconds.
 _TRY_TIMEOUT_MS = 5000
 _NO_CALLBACK = native.DoneCallback(0)
+_NO_LOCK = native.LockPointer()
+_HAS_ENDED = {native.OK: False, native.ENOTLOCKED: True}
 
 
 class Settings(NamedTuple):
@@ -58,7 +63,7 @@ class Settings(NamedTuple):
         return self.outlast_transaction and self.options.mode == native.MODE_EXCLUSIVE
 
 
-class Hold:
+class Hold(Keepable):
     """Acquires and releases one native lock, and tracks its loss.
 
     It knows nothing of `with` blocks or web requests. Applications see its subclass Handle, so
@@ -67,14 +72,7 @@ class Hold:
 
     _owner: Owner | None = None
     _grant_id: Hashable = None
-    # The enclosing holds that this one re-enters. Of several equal ones, some may be listed only in
-    # the _reentered of the others.
-    _reentered: Sequence[Hold] = ()
-    _transactions: Sequence[Transaction] = ()  # those that were open at the acquire
-    _keepers: set[Transaction]  # those for whose end the release is waiting
-    _is_kept = False  # the caller has released the hold, but a transaction still needs it
-    _is_for_transaction = False  # acquired by acquire_for_transaction()
-    _min_hold_ends_at = 0.0
+    _reentered: Sequence[Hold]
     _cancel_id: ctypes.c_uint64 | None = None
     _failure: Error | None = None
     _wait_ms = native.NO_WAIT
@@ -86,7 +84,7 @@ class Hold:
         self._settings = settings
         self._connection: Connection = settings.connector.connection()
         self._id = next(self._connection.ids)
-        self._pointer: native.LockPointer = native.LockPointer()
+        self._pointer: native.LockPointer = _NO_LOCK
         self._released: bool = False  # the caller no longer wants the lock
         # True once the release, or the cancellation of the acquire, has been passed to libpawl.
         self._release_sent = False
@@ -103,7 +101,8 @@ class Hold:
 
     def token_for(self, name: Name) -> int:
         """The fencing token of one name of a multi-key lock. Raises KeyError for other names."""
-        if token := native.lock_name_token(self._pointer, encode_name(to_text(name))):
+        pointer = self._borrowed.get(text := to_text(name), self)._pointer
+        if token := native.lock_name_token(pointer, encode_name(text)):
             return int(token)
         raise KeyError(name)
 
@@ -116,11 +115,15 @@ class Hold:
         self._owner = self._owner or Owner.parse(native.lock_owner(self._pointer).decode())
         return self._owner
 
+    @property
+    def _protects_transactions(self) -> bool:
+        return self._settings.protects_transactions
+
     def release(self) -> None:
         """Release this hold. Repeating the call does nothing.
 
-        Inside a Django transaction, an exclusive lock stays held until that transaction has ended,
-        unless it was created with outlast_transaction=False.
+        Inside a transaction of Django or SQLAlchemy, an exclusive lock stays held until that
+        transaction has ended, unless it was created with outlast_transaction=False.
 
         If the store does not confirm the release, it is retried in the background, and logged if
         that fails too.
@@ -128,24 +131,33 @@ class Hold:
         Raises:
             LockLost: The lock was lost, or reached its maximum hold time, before the release.
         """
-        if not self._released and not self._keep_for(enclosing_transactions()):
+        if not self._released and not self._keep():
             self._release()
             self._raise_if_lost()
 
-    def _release_after_commit(self) -> None:
+    def _release_after_work(self) -> None:
         """Like release(), but only log a loss, and let the thread's other transactions commit."""
         if not self._released:
             self._release()
+            self._log_late_loss()
+
+    def _release_after_work_async(self) -> asyncio.Future[None]:
+        """Like _release_after_work(), but return a future that nobody needs to await."""
+        released = self._release_in_loop().as_future()
+        released.add_done_callback(lambda _: self._report_release())
+        released.add_done_callback(lambda _: self._log_late_loss())
+        return released
+
+    def _log_late_loss(self) -> None:
+        if not self._is_rolled_back and (lost := self._find_loss()):
             with logging_late_loss():
-                if lost := self._find_loss():
-                    raise lost
+                raise lost
 
     def _release(self) -> None:
         try:
-            if result := native.lock_check(self._pointer):
-                self._record_if_loss(result)
+            self._notify_known_loss()
             if self._connection.is_green:
-                waiter = ThreadWaiter(self._connection)
+                waiter = ThreadWaiter(self._connection.run_or_defer)
                 self._send_release(waiter)
                 waiter.wait()
             elif result := native.lock_release(self._pointer):
@@ -199,7 +211,7 @@ class Hold:
         # array.
         if len(self.names) == 1:
             return ctypes.c_char_p(encode_name(self.names[0])), options
-        names = [encode_name(name) for name in self.names]
+        names = [encode_name(name) for name in self._names_to_request()]
         return (ctypes.c_char_p * len(names))(*names), options
 
     def _acquire(
@@ -209,7 +221,7 @@ class Hold:
             names, options = self._register(options, owner, default_wait_ms)
             if not self._try_on_this_thread(names, options):
                 self._connection.warn_if_in_event_loop()
-                waiter = ThreadWaiter(self._connection)
+                waiter = ThreadWaiter(self._connection.run_or_defer)
                 self._send_acquire(names, options, waiter)
                 waiter.wait()
             self._end_acquire()
@@ -223,7 +235,7 @@ class Hold:
         try:
             waiter = TaskWaiter()
             self._send_acquire(*self._register(options, owner, default_wait_ms), waiter)
-            await waiter.future
+            await waiter
             self._end_acquire()
         except BaseException as error:
             self._fail_acquire(error)
@@ -247,10 +259,11 @@ class Hold:
         ):
             return False
         options.wait_ms = native.NO_WAIT
+        self._pointer = native.LockPointer()
         result = connection.call(
             native.acquire,
             byref(names),
-            c_size_t(len(self.names)),
+            c_size_t(len(self._names_to_request())),
             byref(options),
             byref(self._pointer),
         )
@@ -268,18 +281,19 @@ class Hold:
     def _send_acquire(
         self, names: native.Names, options: native.LockOptions, waiter: Waiter
     ) -> None:
-        def complete(result: int, address: int | None) -> None:
+        def complete(detail: bytes, result: int, lock: native.LockPointer = _NO_LOCK) -> None:
             self._connection.store_responds = result in (native.OK, native.EBUSY)
             if result != native.OK:
-                self._failure = error_for(result, self.names)
-            self._pointer.value = address
+                self._failure = error_for(result, self.names, detail)
+                return
+            self._pointer = lock
             # The caller was canceled or interrupted before the lock arrived, so release it at once.
-            if self._released and address:
-                native.lock_release_async(self._pointer, _NO_CALLBACK, None)
+            if self._released and lock:
+                native.lock_release_async.quick(lock, _NO_CALLBACK, None)
 
         self._cancel_id = ctypes.c_uint64()
         self._connection.start_acquire(
-            names, len(self.names), options, self._cancel_id, complete, waiter
+            names, len(self._names_to_request()), options, self._cancel_id, complete, waiter
         )
 
     def _end_acquire(self) -> None:
@@ -290,31 +304,20 @@ class Hold:
                 # Break a reference cycle: the exception's traceback refers to this handle.
                 self._failure = None
         for outer in self._reentered:
-            outer._check_reentry(self)
-        # With an explicit owner, an acquire can also re-enter a hold that does not enclose it.
-        if self._connection.has_seen_rejection and (self._settings.owner or scope_owner()):
-            for other in self._holds_of_same_grant():
-                if other._is_rejected:
-                    other._raise_if_lost()
+            outer._check_reentry()
         self._granted_at = time.monotonic()
         if min_hold_ms := self._settings.options.min_hold_ms:
             self._min_hold_ends_at = self._granted_at + min_hold_ms / 1000
         if self._is_observed:
             self._report("acquired", self._granted_at - self._started_at)
 
-    def _check_reentry(self, inner: Hold) -> None:
-        """Raise LockLost if this outer hold has lost the lock that `inner` is meant to re-enter.
+    def _check_reentry(self) -> None:
+        """Raise LockLost if this outer hold has lost the lock that an acquire is meant to re-enter.
 
         After a loss, the store would treat the nested acquire as a new grant. Its new fencing token
         would pass every check, although the caller may still use data that it read before the loss.
         """
         result = native.lock_check(self._pointer)
-        if inner._pointer and any(
-            inner.token_for(name) != self.token_for(name)
-            for name in inner.names
-            if name in self.names
-        ):
-            result = native.ELOST_TAKEN
         if self._losses and self._losses[0].code != "PAWL_EXPIRING":
             self._raise_if_lost()
         if result in LOSS_REASONS and result != native.EXPIRING:
@@ -323,6 +326,8 @@ class Hold:
     def _fail_acquire(self, error: BaseException) -> None:
         was_reported = self._granted_at is not None
         self._abandon()
+        if isinstance(error, LockLost):
+            refuse_commits(error)
         if was_reported:
             return
         waited = time.monotonic() - self._started_at
@@ -334,24 +339,30 @@ class Hold:
     # ---- Release ----
 
     def _send_release(self, waiter: Waiter) -> None:
-        self._connection.start_release(
-            self._pointer, lambda result, _: self._record_if_loss(result), waiter
+        self._connection.start_for_lock(
+            native.lock_release_async,
+            self._pointer,
+            lambda _, result: self._record_if_loss(result),
+            waiter,
         )
         self._released = self._release_sent = True
 
-    def _start_release(self) -> asyncio.Future[None] | None:
-        """Start the release, and return a future for its end, or None if there is none to await."""
-        if self._released or self._keep_for(enclosing_transactions()):
+    def _start_release(self) -> TaskWaiter | None:
+        """Start the release, and return a waiter for its end, or None if there is none to await."""
+        if self._released or self._keep():
             return None
+        return self._release_in_loop()
+
+    def _release_in_loop(self) -> TaskWaiter:
         try:
-            self._record_if_loss(native.lock_check(self._pointer))
+            self._notify_known_loss()
             waiter = TaskWaiter()
             self._send_release(waiter)
-            return waiter.future
+            return waiter
         finally:
             self._abandon()
 
-    async def _await_release(self, released: asyncio.Future[None] | None) -> None:
+    async def _await_release(self, released: TaskWaiter | None) -> None:
         if not released:
             return
         try:
@@ -367,95 +378,16 @@ class Hold:
             # reads _released. If the two race, at least one of them therefore releases the lock.
             self._released = True
             if self._pointer:
-                native.lock_release_async(self._pointer, _NO_CALLBACK, None)
+                native.lock_release_async.quick(self._pointer, _NO_CALLBACK, None)
             elif self._cancel_id:
-                self._connection.call(native.cancel, self._cancel_id)
+                self._connection.cancel(self._cancel_id)
             self._release_sent = True
             self._report_release()
+        if self._borrowed:
+            self._return_borrowed()
         # Break a reference cycle: the watcher refers to the block, which refers to this handle.
         self._watcher = None
         self._connection.handles.pop(self._id, None)
-
-    # ---- Django transactions ----
-
-    @property
-    def _has_ended(self) -> bool:
-        return self._released or self._is_kept
-
-    @property
-    def _is_in_use(self) -> bool:
-        # A minimum hold must reject a duplicate, even one from the same transaction.
-        return not self._has_ended or time.monotonic() < self._min_hold_ends_at
-
-    def _join(self, transactions: Iterable[Transaction]) -> None:
-        """Make other acquires in the transactions wait for this hold while it is in use."""
-        for transaction in transactions:
-            for name in self.names:
-                users = transaction.users.setdefault((self._connection, name), [])
-                users[:] = [*(user for user in users if user._is_in_use and user is not self), self]
-
-    def _keep_for(self, current: Sequence[Transaction]) -> bool:
-        """Leave the release to the open transactions: `current`, and those around the acquire.
-
-        Otherwise the next holder would read the data before the commit. Return False if the caller
-        must release the hold now.
-        """
-        if self._has_ended or not (current or self._transactions):
-            return self._is_kept
-        # Do not keep a lost lock. Its release raises LockLost now, which stops the work sooner.
-        if not self._settings.protects_transactions or self._find_loss():
-            return False
-        keys = [(self._connection, name) for name in self.names]
-        # Do not keep a name twice, or a loop would add a hold in the store for each of its rounds.
-        self._keepers = {
-            each
-            for each in (*current, *self._transactions)
-            if each.can_commit and not all(key in each.kept for key in keys)
-        }
-        for transaction in self._keepers.copy():
-            with transaction.mutex:
-                if not transaction.is_open:
-                    self._keepers.discard(transaction)
-                    continue
-                transaction.at_end.callback(self._leave, transaction)
-                transaction.store_checks.append(self._ask_store_for_loss)
-                transaction.loss_checks.append(self._find_loss_at_commit)
-                transaction.kept.update(dict.fromkeys(keys, self))
-                # These may have been acquired before the transaction began.
-                for user in self._with_all_reentered():
-                    user._join([transaction])
-        self._is_kept = bool(self._keepers)
-        return self._is_kept
-
-    def _with_all_reentered(self) -> set[Hold]:
-        found, newest = set(), {self}
-        while newest:
-            found |= newest
-            newest = {outer for hold in newest for outer in hold._reentered} - found
-        return found
-
-    def _leave(self, transaction: Transaction) -> None:
-        self._keepers.discard(transaction)
-        if not self._keepers:
-            self._release_after_commit()
-
-    def _find_loss_at_commit(self) -> LockLost | None:
-        if error := self._find_loss():
-            message = (
-                f"{error}. The transaction is rolled back, because the lock had to last until its "
-                "commit. If the lock does not protect the transaction's data, pass "
-                "outlast_transaction=False"
-            )
-            error.args = (message,)
-        return error
-
-    def _abandon_unless_kept(self) -> None:
-        """Release in the background, as the garbage collector may on an unrelated thread."""
-        if not self._keep_for(()):
-            if self._settings.protects_transactions and (lost := self._find_loss()):
-                for transaction in self._transactions:
-                    transaction.refuse_commit(lost)
-            self._abandon()
 
     # ---- Loss ----
 
@@ -472,6 +404,12 @@ class Hold:
         if not self._released:
             self._notify_loss(self._loss(result))
 
+    def _notify_known_loss(self) -> None:
+        """Report a loss whose event is still under way, and would be ignored after the release."""
+        result = native.lock_check(self._pointer)
+        if result in LOSS_REASONS and result != native.ENOTHELD:
+            self._on_loss(result)
+
     def _notify_loss(self, error: LockLost) -> None:
         """Record that the lock is lost, and notify the holder the first time.
 
@@ -479,7 +417,8 @@ class Hold:
         """
         is_first = not self._losses and self._is_first("_loss_notified")
         # A rejection replaces an earlier reason, so that later checks agree with its exception.
-        self._losses.insert(0 if error.reason == "fenced" else len(self._losses), error)
+        is_first_rejection = error.reason == "fenced" and not self._is_rejected
+        self._losses.insert(0 if is_first_rejection else len(self._losses), error)
         # A rejection is already being raised in the work. A cancellation would interrupt the
         # rollback that follows, and can leave the database connection unusable.
         if error.reason != "fenced" and (watcher := self._watcher):
@@ -501,33 +440,18 @@ class Hold:
         Otherwise code that catches the rejection would pass check() until the next renewal, and
         commit. libpawl goes on renewing whatever the store still has until the holds are released.
         """
-        self._connection.has_seen_rejection = True
-        holds = [self, *self._reentered, *self._holds_of_same_grant()]
-        while holds:
-            hold = holds.pop()
-            if not hold._released and not hold._is_rejected:
+        # libpawl would give these holds a general message, or keep the reason of an earlier loss.
+        for hold in (self, *self._reentered):
+            if not hold._released:
                 own = copy.copy(error)
                 own.names = hold.names
                 hold._notify_loss(own)
-                # A multi-key lock can re-enter the holders of its other names.
-                if hold.names != self.names:
-                    holds += hold._holds_of_same_grant()
+        for name in self.names:
+            self._connection.call(native.reject, encode_name(name), self.token_for(name))
 
     @property
     def _is_rejected(self) -> bool:
         return bool(self._losses) and self._losses[0].reason == "fenced"
-
-    def _holds_of_same_grant(self) -> list[Hold]:
-        """Return the client's holds that have one of these names with the same token and owner."""
-        return [
-            other
-            for other in self._connection.handles.copy().values()
-            if isinstance(other, Hold) and other._pointer
-            for name in self.names
-            if name in other.names
-            and other.token_for(name) == self.token_for(name)
-            and other.owner == self.owner
-        ]
 
     def _watch(self, watcher: Callable[[], None]) -> None:
         """Call `watcher` at least once if the lock is lost."""
@@ -544,29 +468,38 @@ class Hold:
 
         Return None if the store does not reply, which proves no loss.
         """
-        for name in self.names:
-            pointer = native.InfoPointer()
-            if result := self._connection.call(native.inspect, encode_name(name), pointer):
-                return True if result == native.ENOTLOCKED else None
-            info = read_lock_info(ctypes.cast(pointer, ctypes.POINTER(native.LockInfo)).contents)
-            tokens = [holder.token for holder in info.holders if holder.state != "in-transaction"]
-            if self.token_for(name) not in tokens and info.holder_count == len(info.holders):
-                return True
-        return False
+        return _HAS_ENDED.get(native.lock_confirm(self._pointer))
 
-    def _ask_store_for_loss(self) -> bool:
+    async def _has_ended_in_store_async(self) -> bool | None:
+        results: list[int] = []
+        waiter = TaskWaiter()
+        self._connection.start_for_lock(
+            native.lock_confirm_async,
+            self._pointer,
+            lambda _, result: results.append(result),
+            waiter,
+        )
+        await waiter
+        return _HAS_ENDED.get(results[0])
+
+    def _ask_store_for_loss(self, wait: Wait | None) -> bool:
         """Record a loss that no renewal has found yet, and that the release would find too late.
 
         Return False if the store has not replied.
         """
         if self._find_loss():
             return True
-        has_ended = self._connection.blocking(self._has_ended_in_store)
+        if wait:
+            has_ended = wait(self._has_ended_in_store_async())
+        else:
+            has_ended = self._connection.blocking(self._has_ended_in_store)
         if has_ended:
             self._on_loss(native.ELOST_TAKEN)
         return has_ended is not None
 
     def _find_loss(self) -> LockLost | None:
+        if self._borrowed:
+            self._adopt_losses()
         if self._losses:
             return copy.copy(self._losses[0])
         if self._released:
@@ -576,6 +509,8 @@ class Hold:
         return self._loss(result) if is_lost else None
 
     def _raise_if_lost(self) -> None:
+        if self._borrowed:
+            self._adopt_losses()
         if self._losses:
             # Raise a copy. Raising changes an exception's traceback, so threads must not share one.
             raise refuse_commits(copy.copy(self._losses[0]))
@@ -627,16 +562,17 @@ def check_unreleased(holds: Iterable[Hold]) -> None:
 def logging_late_loss() -> Iterator[None]:
     """Log a LockLost from the enclosed code instead of raising it.
 
-    Use it where the work has already been committed. An exception could undo nothing there, and
+    Use it where the work has already ended. An exception could undo nothing there, and
     would only make the caller repeat the work.
     """
     try:
         yield
     except LockLost as error:
+        risk = ". Its work has ended, and may have overlapped with the work of another holder"
         logger.error(
-            "%s. Its work has ended, and any commit stands: it may have overlapped with the work "
-            "of another holder",
+            "%s%s",
             error,
+            "" if error._has_stopped_commit else risk,
             extra={"lock_names": error.names, "lock_event": "lost"},
         )
 

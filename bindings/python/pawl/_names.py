@@ -1,7 +1,5 @@
 """Lock names, and the templates that compute them from a function's arguments."""
 
-import functools
-import inspect
 import itertools
 import math
 import re
@@ -10,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from . import _native as native
+from ._arguments import Parameters, changed_arguments, is_wrapper
 from ._errors import InvalidLockName, UsageError
 from ._values import elements, format_value
 
@@ -65,45 +64,59 @@ def _expand(template: str, arguments: Mapping[str, object]) -> list[str]:
     return ["".join(parts) for parts in itertools.product(*choices)]
 
 
-def _template(template: str, function: Callable[..., Any]) -> NameFunction:
-    # Do not follow __wrapped__ for a partial. Django's method_decorator passes one whose wrapped
-    # method still has the parameter `self`, which the calls do not supply.
-    signature = inspect.signature(
-        function, follow_wrapped=not isinstance(function, functools.partial)
-    )
-    parameters = signature.parameters
-    keywords = next(
-        (name for name, parameter in parameters.items() if parameter.kind is parameter.VAR_KEYWORD),
-        "",
-    )
+def _template(template: str, function: Callable[..., Any]) -> Name | NameFunction:
+    fields = set()
     for _, path, format_spec, conversion in string.Formatter().parse(template):
-        if path is None:
-            continue
         if conversion not in (None, "s") or "{" in (format_spec or ""):
             raise UsageError(
                 f"lock name {template!r}: !r, !a and nested fields are not supported, because "
                 "equal values could get different names"
             )
-        field = re.split(r"[.[]", path)[0]
-        if field not in parameters and not (keywords and field.isidentifier()):
+        if path is not None:
+            fields.add(re.split(r"[.[]", path)[0])
+    if not fields:
+        return template.format()
+    parameters = Parameters(function)
+    for field in sorted(fields):
+        if not parameters.accepts(field):
             raise UsageError(
                 f"lock name {template!r}: the function has no parameter {field!r}. "
                 "Write {{ and }} for literal braces"
             )
 
     def name(*args: object, **kwargs: object) -> list[str]:
-        bound = signature.bind(*args, **kwargs)
-        bound.apply_defaults()
-        return _expand(template, {**bound.arguments, **bound.arguments.get(keywords, {})})
+        try:
+            return _expand(template, parameters.find(fields, args, kwargs))
+        except AttributeError as error:
+            if not is_wrapper(function):
+                raise
+            raise changed_arguments(f"lock name {template!r}: {error}") from error
 
     return name
+
+
+def _name_function(compute: NameFunction, function: Callable[..., Any]) -> NameFunction:
+    def name(*args: object, **kwargs: object) -> Name | Iterable[Name] | None:
+        try:
+            return compute(*args, **kwargs)
+        except TypeError as error:
+            if error.__traceback__ and error.__traceback__.tb_next:
+                raise  # the arguments did fit, and the function's own code has failed
+            raise changed_arguments(f"lock name: {error}") from error
+
+    return name if is_wrapper(function) else compute
 
 
 def compile_names(
     names: Iterable[Name | NameFunction], function: Callable[..., Any]
 ) -> Callable[..., tuple[Name, ...]]:
     """Return a function that maps the arguments of a call of `function` to its lock names."""
-    parts = [_template(name, function) if isinstance(name, str) else name for name in names]
+    parts: list[Name | NameFunction] = []
+    for name in names:
+        if isinstance(name, str):
+            parts.append(_template(name, function))
+        else:
+            parts.append(_name_function(name, function) if callable(name) else name)
 
     def compute(*args: object, **kwargs: object) -> tuple[Name, ...]:
         computed: list[Name] = []

@@ -18,16 +18,18 @@ from ctypes import (
 )
 from functools import partial
 from pathlib import Path
-from typing import Any, NoReturn, TypeAlias
+from typing import Any, NamedTuple, NoReturn, TypeAlias
 
 OK, EXPIRING, EINVAL, ENAME, EFORKED, ECLOSED = 0, 2, -1, -4, -6, -7
 BUSY_DETAIL = "it was not released in time; retry later, or allow a longer wait"
 EBUSY, ENOTHELD, ENOTLOCKED, EUNCONFIRMED = -100, -102, -103, -104
 ELOST_TAKEN, ELOST_EXPIRED, ELOST_UNREACHABLE, ELOST_MAX_HOLD, ELOST_REVOKED = range(-110, -115, -1)
+ELOST_FENCED = -115
 CLASS_USAGE, CLASS_DENIED = 1, 4
 EVENT_EXPIRING, EVENT_LOST = 2, 3
 MODE_EXCLUSIVE, MODE_SHARED, MODE_SEMAPHORE = 0, 1, 2
 NO_RENEW = 1
+EAGER = 2
 CAP_FIFO, CAP_FAST_TRY = 0x001, 0x100
 KIND_PAWL = 0
 FORCE_NOW, FORCE_FOREIGN = 1, 2
@@ -56,7 +58,6 @@ LIMIT_MAX, NAMES_MAX, DETACHED_SIZE = 10000, 256, 2048
 LogCallback = CFUNCTYPE(None, c_void_p, c_int, c_int, c_char_p)
 CredentialsCallback = CFUNCTYPE(None, c_void_p, c_void_p)
 EventCallback = CFUNCTYPE(None, c_void_p, c_void_p, c_int, c_int)
-AcquireCallback = CFUNCTYPE(None, c_void_p, c_int, c_void_p)
 DoneCallback = CFUNCTYPE(None, c_void_p, c_int)
 Names: TypeAlias = "c_char_p | ctypes.Array[c_char_p]"  # ctypes passes either as a char **
 
@@ -209,6 +210,17 @@ def _function(name: str, result: Any, *arguments: Any, blocks: bool = False) -> 
     return function
 
 
+class AsyncFunction(NamedTuple):
+    """A function that starts an asynchronous call."""
+
+    quick: Callable[..., int]
+    lone: Callable[..., int]  # releases the GIL, because the only pending call may await its reply
+
+
+def _async_function(name: str) -> AsyncFunction:
+    return AsyncFunction(_function(name, c_int), _function(name, c_int, blocks=True))
+
+
 _OUT = POINTER(c_void_p)
 
 strerror = _function("strerror", c_char_p, c_int)
@@ -224,32 +236,27 @@ client_detach = _function("client_detach", None, c_void_p, blocks=True)
 client_capabilities = _function("client_capabilities", c_uint, c_void_p)
 client_fd = _function("client_fd", ctypes.c_ssize_t if os.name == "nt" else c_int, c_void_p)
 client_dispatch = _function("client_dispatch", c_int, c_void_p, c_int64, blocks=True)
+client_dispatch_with_gil = _function("client_dispatch", c_int, c_void_p, c_int64)
+client_cork = _function("client_cork", c_int, c_void_p, c_int)
 client_wake = _function("client_wake", c_int, c_void_p)
 client_stats = _function("client_stats", c_int, c_void_p, POINTER(Stats))
 
 owner_parse = _function("owner_parse", c_int, c_char_p, _OUT)
 owner_free = _function("owner_free", None, c_void_p)
 
-# Every `with` block calls these four functions. They declare no argument types, because ctypes then
+# Every `with` block calls these functions. They declare no argument types, because ctypes then
 # calls them faster.
 acquire = _function("lock_acquire_many", c_int, blocks=True)
 lock_check = _function("lock_check", c_int)
 lock_release = _function("lock_release", c_int, blocks=True)
 lock_free = _function("lock_free", None, blocks=True)
+acquire_async = _async_function("lock_acquire_many_async")
+lock_release_async = _async_function("lock_release_async")
 
-acquire_async = _function(
-    "lock_acquire_many_async",
-    c_int,
-    c_void_p,
-    POINTER(c_char_p),
-    c_size_t,
-    POINTER(LockOptions),
-    AcquireCallback,
-    c_void_p,
-    POINTER(c_uint64),
-)
 cancel = _function("cancel", c_int, c_void_p, c_uint64, blocks=True)
-lock_release_async = _function("lock_release_async", c_int, c_void_p, DoneCallback, c_void_p)
+lock_confirm = _function("lock_confirm", c_int, c_void_p, blocks=True)
+lock_confirm_async = _async_function("lock_confirm_async")
+lock_keep = _function("lock_keep", c_int, c_void_p)
 lock_extend = _function("lock_extend", c_int, c_void_p, c_int64, blocks=True)
 lock_detach = _function("lock_detach", c_int, c_void_p, c_char_p, c_size_t, blocks=True)
 lock_name = _function("lock_name", c_char_p, c_void_p)
@@ -263,6 +270,7 @@ lock_max_hold_ms = _function("lock_max_hold_ms", c_int64, c_void_p)
 lock_remaining_ms = _function("lock_remaining_ms", c_int64, c_void_p)
 
 release_detached = _function("release_detached", c_int, c_void_p, c_char_p, c_char_p, blocks=True)
+reject = _function("reject", c_int, c_void_p, c_char_p, c_uint64)
 force_release = _function("force_release", c_int, c_void_p, c_char_p, c_uint64, c_uint, blocks=True)
 inspect = _function("inspect", c_int, c_void_p, c_char_p, _OUT, blocks=True)
 list_locks = _function("list", c_int, c_void_p, c_char_p, c_uint, c_size_t, _OUT, blocks=True)
@@ -273,7 +281,7 @@ lock_info_free = _function("lock_info_free", None, c_void_p)
 lock_list_free = _function("lock_list_free", None, c_void_p)
 
 
-def _finalizer(free: Callable[..., Any]) -> property:
+def finalizer(free: Callable[..., Any]) -> property:
     """Return a __del__ that calls free(self) without running any Python code.
 
     Python ignores exceptions in __del__, so a __del__ written in Python could swallow a
@@ -296,23 +304,26 @@ class LockPointer(c_void_p):
     A release does not free it, because another thread might still be using the pointer.
     """
 
-    __del__ = _finalizer(lock_free)
+    __del__ = finalizer(lock_free)
+
+
+AcquireCallback = CFUNCTYPE(None, c_void_p, c_int, LockPointer)
 
 
 class OwnerPointer(c_void_p):
-    __del__ = _finalizer(owner_free)
+    __del__ = finalizer(owner_free)
 
 
 class InfoPointer(c_void_p):
-    __del__ = _finalizer(lock_info_free)
+    __del__ = finalizer(lock_info_free)
 
 
 class ListPointer(c_void_p):
-    __del__ = _finalizer(lock_list_free)
+    __del__ = finalizer(lock_list_free)
 
 
 class ReportPointer(c_void_p):
-    __del__ = _finalizer(report_free)
+    __del__ = finalizer(report_free)
 
 
 class Unpicklable:

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from ._atomic import Transaction, enclosing_transactions
+from ._atomic import DjangoTransaction
 from ._hold import Hold, check_unreleased, logging_late_loss
 
 # Decides whether the request must keep the lock of a decorated function. It receives the function
@@ -40,8 +40,8 @@ class RequestScope:
 
     def __init__(self, keeps_lock_of: EndpointTest) -> None:
         self.keeps_lock_of = keeps_lock_of
-        self.transactions: list[Transaction] = []
-        self.around_view: list[Transaction] = []
+        self.transactions: list[DjangoTransaction] = []
+        self.around_view: list[DjangoTransaction] = []
         self._mutex = threading.Lock()
         self._is_open = True
         self._acquired: list[Hold] = []
@@ -83,6 +83,9 @@ class RequestScope:
         with self._mutex:
             if self._is_open:
                 self._kept[hold] = None
+                # The work of a decorated view goes on, for example in a streamed response.
+                if not hold._settings.guards_endpoint:
+                    hold._suspend_max_hold()
             return self._is_open
 
     def reserve_reentry(self, hold: Hold, enclosing: Sequence[Hold]) -> list[Hold]:
@@ -117,7 +120,7 @@ class RequestScope:
         """Release the kept locks. A loss is only logged, because the request's work has ended."""
         with contextlib.ExitStack() as cleanup:
             for hold in self._take_kept(cleanup):
-                hold._release_after_commit()
+                hold._release_after_work()
 
     async def close_async(self) -> None:
         """Like close(), without blocking the event loop."""
@@ -136,7 +139,7 @@ class RequestScope:
             holds = list(self._kept)
             self._is_open, self._kept = False, {}
         # Middleware above pawl's may have a transaction that is still open.
-        holds = [hold for hold in holds if not hold._keep_for(enclosing_transactions())]
+        holds = [hold for hold in holds if not hold._keep()]
         for hold in holds:
             cleanup.callback(hold._abandon)
         return holds

@@ -46,6 +46,11 @@ class ErrorMiddleware:
                 # response.
                 if response.loss:
                     raise response.loss
+            except LockLost as lost:
+                # A dependency commits after the endpoint has produced its successful response.
+                if lost._has_stopped_commit:
+                    response.withdraw()
+                raise
             finally:
                 await request.close_async()
                 await response.flush()
@@ -148,6 +153,12 @@ class _Response:
         if asyncio._get_running_loop():  # there is none under Trio
             self._late_flush = asyncio.create_task(self._flush_later())
         return bool(self._late_flush)
+
+    def withdraw(self) -> None:
+        """Drop a successful response if all of it is still held back."""
+        if self._body and self._queue and self._queue[0]["type"] == "http.response.start":
+            self._queue = []
+            self.has_started = self.has_ended = False
 
     async def _flush_later(self) -> None:
         await asyncio.sleep(_RELEASE_TIMEOUT_S)

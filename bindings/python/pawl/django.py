@@ -14,7 +14,8 @@ from django.http import HttpResponse  # type: ignore
 from django.utils.deprecation import MiddlewareMixin  # type: ignore
 
 from . import _request
-from ._atomic import open_transaction, open_transactions, refuse_commits
+from ._atomic import open_transaction, open_transactions
+from ._enclosing import refuse_commits
 from ._errors import LockLost, UsageError
 from ._handle import Handle
 from ._http import CONTENT_TYPE, HANDLED, Body, response_body

@@ -16,6 +16,8 @@ if os.environ.get("PAWL_SANITIZE"):
 
 PACKAGE = f"{SOURCE}/bindings/python"
 PROGRAMS = Path(__file__).with_name("programs")
+# The interpreter of the programs. Another one can have other versions of the frameworks.
+PYTHON = os.environ.get("PAWL_TEST_PYTHON", sys.executable)
 ENVIRONMENT = {
     **os.environ,
     "PAWL_LIBRARY": f"{BUILD}/src/libpawl.so.0",
@@ -29,7 +31,7 @@ with mock.patch.dict(os.environ, PAWL_LIBRARY=ENVIRONMENT["PAWL_LIBRARY"]):
 
 def start_python(*arguments, env=None, **options):
     return subprocess.Popen(
-        [*DIES_WITH_PARENT, sys.executable, *map(str, arguments)],
+        [*DIES_WITH_PARENT, PYTHON, *map(str, arguments)],
         text=True,
         env={**ENVIRONMENT, **(env or {})},
         **options,

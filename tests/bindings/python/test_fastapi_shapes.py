@@ -71,7 +71,7 @@ SHAPES = {
     "decorator": Shape("UsageError", lock="decorator"),
     "decorator behind a copied scope": Shape("UsageError", lock="decorator", twist="copied scope"),
     "lock in a def dependency": Shape("UsageError", lock="dependency"),
-    "no commit in the block": Shape("oversells", twist="no commit"),
+    "no commit in the block": Shape(twist="no commit"),
     "sign-in that keeps its session": Shape("oversells", sign_in="router", twist="no close"),
 }
 
@@ -91,8 +91,6 @@ class Shop:
             return
         with Session(self.engine) as session:
             yield session
-            if self.shape.twist == "no commit":
-                self.all_buyers.wait()
             if self.shape.outer_commit:
                 session.commit()
 

@@ -246,7 +246,7 @@ def test_asgi_loss_after_the_response_does_not_reach_the_server(client, redis, c
             redis("DEL", *redis("KEYS", "*k"))
 
     assert get_statuses(ErrorMiddleware(app), ["/"]) == [204]
-    assert "any commit stands" in caplog.text and client.stats().lost_taken == 1
+    assert "may have overlapped" in caplog.text and client.stats().lost_taken == 1
 
 
 def test_fastapi_responds_with_400_to_an_invalid_value_in_a_name(client, app):
@@ -267,16 +267,6 @@ def test_django_views(redis):
 
 
 @SLOW
-def test_django_holds_a_lock_until_any_transaction_ends(redis, tmp_path):
-    run_python(PROGRAMS / "django_transaction.py", redis.url, cwd=tmp_path)
-
-
-@SLOW
-def test_django_keeps_a_lock_that_would_end_inside_atomic(redis, tmp_path):
-    run_python(PROGRAMS / "django_outlast.py", redis.url, cwd=tmp_path)
-
-
-@SLOW
 @pytest.mark.parametrize("kind", ["postgresql", "redlock", "etcd", "zookeeper", "file"])
 def test_django_asks_the_store_before_it_commits_with_a_kept_lock(tmp_path, kind):
     with stores.create(kind) as store:
@@ -289,18 +279,24 @@ def test_decorator_above_a_route_is_refused():
     run_python(PROGRAMS / "routes.py")
 
 
-def test_django_holds_a_lock_until_atomic_requests_commits(redis, tmp_path):
-    run_python(PROGRAMS / "django_atomic.py", redis.url, cwd=tmp_path)
+@SLOW
+def test_decorator_above_a_registration_is_refused():
+    run_python(PROGRAMS / "registering_decorators.py")
+
+
+@SLOW
+def test_decorator_works_above_one_that_changes_arguments():
+    run_python(PROGRAMS / "injected_arguments.py")
+
+
+@SLOW
+def test_call_that_the_holder_awaits_reenters():
+    run_python(PROGRAMS / "awaited_calls.py")
 
 
 def test_django_transactions_under_gevent(redis, tmp_path):
     program = "from gevent import monkey; monkey.patch_all(); import django_transaction"
     run_python("-c", program, redis.url, cwd=tmp_path)
-
-
-def test_django_does_not_commit_after_a_caught_loss():
-    with stores.create("postgresql") as server:
-        run_python(PROGRAMS / "django_caught_loss.py", server.url)
 
 
 @pytest.mark.parametrize(

@@ -20,6 +20,7 @@ import pytest
 from python_binding import PACKAGE, is_free, pawl, run_python, start_python, with_client
 
 from cases import await_true
+from pawl_cli import pawl as command
 from redis_format import n_waiters
 from stores.redis import RedisServer
 
@@ -197,7 +198,7 @@ def interrupt_at_step(step):
 
     def trace(frame, event, _):
         # An exception in a callback of the event loop belongs to the loop, not to the task.
-        if not frame.f_code.co_filename.startswith(PACKAGE) or frame.f_code.co_name == "_resolve":
+        if not frame.f_code.co_filename.startswith(PACKAGE) or not asyncio.current_task():
             return None
         if event in ("call", "line") and next(steps) == step:
             raise Interrupt
@@ -373,6 +374,7 @@ entered.wait()
     )
     assert redis("PTTL", "report") > 0
     assert '"report" is still held at shutdown' in output
+    assert "has exited" in command(redis, "show", "report", code=0).out
 
 
 @pytest.mark.parametrize(
@@ -413,12 +415,12 @@ client.wait_ready(60)
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 def test_pending_calls_fail_if_the_dispatch_thread_dies(client, redis, monkeypatch):
-    with client.lock("other", wait=1) as held, ThreadPoolExecutor() as pool:
+    with ThreadPoolExecutor() as pool:
         client.lock("k").acquire()
         waiting = pool.submit(client.lock("k", wait=None).acquire)
         await_true(lambda: n_waiters(redis) == 1, "the waiter")
         monkeypatch.setattr(pawl._native, "client_dispatch", None)
-        asyncio.run(held.release_async())  # its completion ends the running dispatch call
+        client._connector.connection()._wake()  # ends the running dispatch call
         assert isinstance(waiting.exception(20), pawl.UsageError)
 
 

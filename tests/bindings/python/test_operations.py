@@ -7,6 +7,7 @@ import os
 import shutil
 import sqlite3
 import subprocess
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -319,6 +320,24 @@ def test_rejection_fails_every_handle_of_the_grant_but_releases_nothing(client, 
         await_true(lambda: is_free(client, "a"), "the release")
         client.lock("a").acquire().release()
     await_true(lambda: len(notified) == 3, "on_lost")
+
+
+def test_release_notifies_of_a_rejection_whose_event_is_still_under_way(redis):
+    notified, released = [], threading.Event()
+
+    def stall_other_threads(_):
+        if threading.get_ident() != caller:
+            released.wait(20)
+
+    caller = threading.get_ident()
+    with pawl.Client(redis.url, observer=stall_other_threads) as client, pawl.owner():
+        handles = [
+            client.lock(*names, on_lost=notified.append).acquire() for names in ("a", "ab", "b")
+        ]
+        assert reason_of(reject, handles[0]) == "fenced"
+        assert [reason_of(handle.release) for handle in handles] == ["fenced"] * 3
+        released.set()
+        await_true(lambda: len(notified) == 3, "on_lost", 5)
 
 
 def test_rejection_also_fails_a_fence_check_that_the_database_accepts(client):

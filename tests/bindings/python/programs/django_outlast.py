@@ -6,7 +6,6 @@ import contextvars
 import io
 import os
 import sys
-import time
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -16,7 +15,7 @@ import django
 import redis
 from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
-from django.db import connection, models, transaction
+from django.db import connection, connections, models, transaction
 from django.http import FileResponse, StreamingHttpResponse
 from django.test import RequestFactory, TestCase
 from django.utils.functional import SimpleLazyObject
@@ -26,8 +25,8 @@ from pawl.django import ErrorMiddleware, acquire_for_transaction
 
 settings.configure(
     DATABASES={
-        alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": f"{alias}.db"}
-        for alias in ("default", "other")
+        alias: {"ENGINE": "django.db.backends.sqlite3", "NAME": f"{name}.db"}
+        for alias, name in {"default": "default", "same": "default", "other": "other"}.items()
     }
 )
 django.setup()
@@ -138,6 +137,26 @@ class Outlast(unittest.TestCase):
                     with locks.lock("a") as handle:
                         self.assertEqual(handle.hold_count, 2)
                 self.assert_ended(sales=1 + len(WAYS))
+
+    def test_query_that_would_miss_a_change_under_a_kept_lock_is_refused(self) -> None:
+        @async_to_sync
+        async def count_in_thread() -> None:
+            async with locks.lock("a"):
+                await sync_to_async(Sale.objects.count, thread_sensitive=False)()
+
+        count_there = locks.lock("a")(Sale.objects.using("same").count)
+        with transaction.atomic():
+            locks.lock("a")(Sale.objects.count)()
+            self.assertEqual(count_there(), 0)
+            in_block(locks.lock("a"))
+            for count in (count_there, count_in_thread):
+                self.assertRaisesRegex(pawl.UsageError, "would read old data", count)
+            with locks.lock("a"):
+                self.assertEqual(
+                    [Sale.objects.count(), Sale.objects.using("other").count()], [1, 0]
+                )
+        self.assertEqual(count_there(), 1)
+        self.assert_ended(sales=1)
 
     def test_opt_out_releases_at_once(self) -> None:
         for way in WAYS:
@@ -339,15 +358,6 @@ class Outlast(unittest.TestCase):
             others.force_release("b", now=True)
         self.assert_ended(sales=0)
 
-    def test_transaction_that_outlasts_max_hold_rolls_back(self) -> None:
-        with self.assertRaisesRegex(pawl.LockLost, "rolled back.*outlast_transaction=False"):
-            with transaction.atomic():
-                with locks.lock("a", max_hold=2) as handle:
-                    sell()
-                while handle.held:
-                    time.sleep(0.05)
-        self.assert_ended(sales=0)
-
     def test_lost_lock_is_not_taken_again(self) -> None:
         for way in WAYS:
             with self.subTest(way):
@@ -357,18 +367,20 @@ class Outlast(unittest.TestCase):
                     self.assertRaises(pawl.LockLost, way, locks.lock("a"))
                 self.assert_ended(sales=0)
 
-    def test_transaction_of_a_test_case_keeps_nothing(self) -> None:
+    def test_test_case_keeps_a_lock_only_for_an_atomic_of_its_own(self) -> None:
         seen = []
 
         class Inner(TestCase):
             def runTest(self) -> None:
                 for way in WAYS:
+                    way(locks.lock("b"))
                     with transaction.atomic():
                         way(locks.lock("a"))
+                        seen.append(held())
                     seen.append(held())
 
         unittest.TestSuite([Inner()]).run(unittest.TestResult())
-        self.assertEqual(seen, [""] * len(WAYS))
+        self.assertEqual(seen, ["a", ""] * len(WAYS))
 
     def test_only_an_unevaluated_query_is_refused_as_a_result(self) -> None:
         call = locks.lock("a")(lambda result: result)
@@ -395,8 +407,9 @@ class Outlast(unittest.TestCase):
         self.assert_ended(sales=0)
 
 
-with connection.schema_editor() as editor:
-    editor.create_model(Sale)
+for alias in ("default", "other"):
+    with connections[alias].schema_editor() as editor:
+        editor.create_model(Sale)
 for client in (locks, others):
     client.lock("ready", wait=60).acquire().release()
 unittest.main(__name__, argv=[sys.argv[0], *sys.argv[2:]])

@@ -61,7 +61,7 @@ class Routes(unittest.TestCase):
             for kind, route in route_decorators().items():
                 fix = "below" if "Flask" in kind or kind == "Blueprint" else "inside the endpoint"
                 with self.subTest(kind, code=code):
-                    with self.assertRaisesRegex(pawl.UsageError, f"route of buy.*{fix}"):
+                    with self.assertRaisesRegex(pawl.UsageError, f"buy would run without.*{fix}"):
                         types.FunctionType(
                             compile(code, "", "exec"), globals() | {"route": route}
                         )()
@@ -82,7 +82,10 @@ class Routes(unittest.TestCase):
     def test_lock_must_be_below_a_task(self) -> None:
         app = celery.Celery(broker="memory://")
         for task in (app.task, app.task(bind=True), celery.shared_task):
-            with self.subTest(task), self.assertRaisesRegex(pawl.UsageError, "task export.*below"):
+            with (
+                self.subTest(task),
+                self.assertRaisesRegex(pawl.UsageError, "export.*below the task"),
+            ):
 
                 @lock
                 @task
@@ -117,24 +120,16 @@ class Routes(unittest.TestCase):
 
         self.assertEqual(fetch(), "k")
 
-    def test_repeated_definitions_do_not_search_the_heap(self) -> None:
-        def define() -> None:
-            @lock
-            @audited
+    def test_repeated_replacement_does_not_search_the_heap(self) -> None:
+        def define() -> int:
             def work() -> None:
                 pass
 
-        with mock.patch.object(gc, "get_referrers", wraps=gc.get_referrers) as search:
-            define()
-        search.assert_called_once()
-        with mock.patch.object(gc, "get_referrers") as search:
-            define()
+            with mock.patch.object(gc, "get_referrers", wraps=gc.get_referrers) as search:
+                work = lock(work)
+            return search.call_count
 
-            @lock
-            def plain() -> None:
-                pass
-
-        search.assert_not_called()
+        self.assertEqual([define(), define()], [1, 0])
 
 
 unittest.main()
