@@ -49,7 +49,7 @@ public sealed class OrderService(ILockProvider locks, LockStore store, OrderDb d
 
         await payments.AuthorizeAsync(order); // lapses unless the order is committed
 
-        // From here on, finish even if the client has gone. If the lock was lost meanwhile, the database decides.
+        // From here on, finish even if the client has gone. If the lock was lost meanwhile, the commit fails.
         await db.Database.CreateExecutionStrategy().ExecuteAsync(() => CommitAsync(order, handle, fence));
         return new Receipt(order, Duplicate: false);
     }

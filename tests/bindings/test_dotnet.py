@@ -17,6 +17,7 @@ import pytest
 
 import dotnet_sdk
 import http_sale
+import setup_step
 import stores
 from binding_helpers import assert_true_in_c
 from browser import chromium
@@ -46,9 +47,9 @@ def built():
     dotnet_sdk.build(HERE / "dotnet/Tests.csproj")
 
 
-def xunit(*selection, **env):
+def xunit(*selection, tests=TESTS, **env):
     output = dotnet_sdk.run(
-        TESTS, "-noColor", *selection, env={"PAWL_REDIS_SERVER": server_program(), **env}
+        tests, "-noColor", *selection, env={"PAWL_REDIS_SERVER": server_program(), **env}
     )
     assert re.search(r"Total: [1-9]\d*, Errors: 0, Failed: 0, Skipped: 0, Not Run: 0", output), (
         output
@@ -101,6 +102,29 @@ def test_lock_outlasts_a_transaction_scope_of_npgsql() -> None:
     with stores.create("postgresql") as server:
         url = npgsql_string(server)
         xunit("-explicit", "only", "-class", "AmbientTransactionScenarios", PAWL_URL=url)
+
+
+def run_ef_scenarios(tests):
+    with stores.create("postgresql") as postgresql, stores.create("mariadb") as mariadb:
+        xunit(
+            *("-explicit", "only", "-class", "EfTransactionScenarios"),
+            tests=tests,
+            PAWL_URL=npgsql_string(postgresql),
+            MYSQL=f"Server={mariadb.socket};Protocol=Unix;Database=shop;User=pawl",
+        )
+
+
+@pytest.mark.slow
+def test_lock_outlasts_a_transaction_of_ef_core() -> None:
+    run_ef_scenarios(TESTS)
+
+
+@pytest.mark.slow
+def test_lock_outlasts_a_transaction_of_ef_core_with_runtime_async() -> None:
+    only_the_tests = ("--no-restore", "--no-dependencies", "-p:HasRuntimeAsync=true")
+    with setup_step.running("building the tests with runtime async"):
+        dotnet_sdk.msbuild("build", HERE / "dotnet/Tests.csproj", *only_the_tests)
+    run_ef_scenarios(TESTS.parents[1] / "runtime-async" / TESTS.name)
 
 
 @pytest.mark.slow

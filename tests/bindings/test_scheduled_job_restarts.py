@@ -1,6 +1,7 @@
 """A daily job is due while its application restarts, on real stores that keep or lose their data."""
 
 import contextlib
+import json
 import shutil
 import time
 from collections.abc import Callable, Iterator
@@ -13,7 +14,7 @@ import dotnet_sdk
 import stores
 from cases import await_true
 from dotnet_apps import n_logged, running_app
-from pawl_cli import pawl
+from pawl_cli import Job, pawl
 from stores.base import Store
 from stores.postgresql import PostgreSQL
 from stores.redis import RedisServer
@@ -38,12 +39,15 @@ class Application(contextlib.ExitStack):
         (self.folder / "new").write_text(str(due + after_due_s - time.time()))
         (self.folder / "new").replace(self.folder / "shift")
 
-    def start(self, store: Store | RedisServer, after_due_s: float) -> None:
-        """Start an instance, and wait until it has dealt with all earlier runs."""
+    def launch(self, store: Store | RedisServer, after_due_s: float) -> None:
         self.set_clock(after_due_s)
         log = self.folder / f"{len(self.instances)}.log"
         command = [*self.command, "--HasLeader=false"]
         self.instances.append(self.enter_context(running_app(command, store, log, cwd=self.folder)))
+
+    def start(self, store: Store | RedisServer, after_due_s: float) -> None:
+        """Start an instance, and wait until it has dealt with all earlier runs."""
+        self.launch(store, after_due_s)
         await_checkpoint(store, DUE if after_due_s < 0 else NEXT_DUE)
 
     def run_and_stop(self, store: Store | RedisServer) -> None:
@@ -73,6 +77,8 @@ def await_checkpoint(store: Store | RedisServer, due: str) -> None:
 def application(tmp_path: Path) -> Iterator[Application]:
     with Application(tmp_path) as running:
         yield running
+    for instance in running.instances:
+        print(instance.log.read_text())
 
 
 @pytest.mark.parametrize(
@@ -93,6 +99,24 @@ def test_run_starts_late_after_a_crash(application: Application, redis: RedisSer
     application.instances[0].kill()
     application.start(redis, 2)
     assert application.outcome() == {"runs": 1}
+
+
+def test_checkpoint_is_written_after_an_equal_write_was_abandoned(
+    application: Application, redis: RedisServer
+) -> None:
+    def checkpoint() -> dict:
+        return json.loads(pawl(redis, "ls", "--json", "job:next-*").out)[0]
+
+    application.start(redis, -7200)
+    application.stop()
+    name, owner = checkpoint()["name"], checkpoint()["owner"]
+    pawl(redis, "break", "--now", "--yes", name, code=0)
+    with Job(redis, "--label", owner.partition(":")[2], name=name) as abandoned:
+        abandoned.token()
+        application.launch(redis, -7200)
+        await_true(lambda: checkpoint()["waiters"], "the instance's write", DEADLINE_S)
+        abandoned.finish()
+    await_checkpoint(redis, DUE)
 
 
 def test_earlier_restart_of_the_store_does_not_matter(

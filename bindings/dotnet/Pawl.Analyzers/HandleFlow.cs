@@ -32,7 +32,7 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         { } parent when parent.PassesOn(value) => Escapes(parent),
         IVariableInitializerOperation { Parent: IVariableDeclaratorOperation declarator } =>
             !declarator.IsInUsing() && Escapes(declarator.Symbol),
-        IIsPatternOperation test => DeclaredBy(test.Pattern) is { } local && Escapes(local),
+        IIsPatternOperation test => test.Pattern.DeclaredVariable() is { } local && Escapes(local),
         IAssignmentOperation assignment when assignment.Value == value => assignment switch
         {
             { Target: ILocalReferenceOperation target } => Escapes(target.Local),
@@ -200,13 +200,5 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
             IsNullTest(comparison.LeftOperand, local) || IsNullTest(comparison.RightOperand, local),
         IConversionOperation conversion => IsNullTest(conversion.Operand, local),
         _ => condition is ILocalReferenceOperation reference && reference.Local.Is(local),
-    };
-
-    private static ILocalSymbol? DeclaredBy(IPatternOperation pattern) => pattern switch
-    {
-        INegatedPatternOperation negated => DeclaredBy(negated.Pattern),
-        IRecursivePatternOperation recursive => recursive.DeclaredSymbol as ILocalSymbol,
-        IDeclarationPatternOperation declaration => declaration.DeclaredSymbol as ILocalSymbol,
-        _ => null,
     };
 }

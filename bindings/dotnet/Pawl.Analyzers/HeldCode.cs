@@ -18,19 +18,19 @@ internal sealed class HeldCode
             result = required.Outermost();
         var consumer = result.Parent;
         var variable = (consumer as IVariableInitializerOperation)?.Parent as IVariableDeclaratorOperation;
-        Handle = variable?.Symbol ?? (consumer as ISimpleAssignmentOperation)?.Target.Variable() as ILocalSymbol;
+        Handle = variable?.Symbol ?? (consumer as ISimpleAssignmentOperation)?.Target.Variable() as ILocalSymbol
+            ?? (consumer as IIsPatternOperation)?.Pattern.DeclaredVariable();
         if (Handle is not null)
             uses = [.. acquire.UsesOf(Handle).Where(use => acquire.IsBefore(use))];
-        lastRelease = (variable?.Parent?.Parent?.Parent ?? consumer) switch
-        {
-            IUsingOperation statement => statement,
-            IUsingDeclarationOperation declaration => declaration.Parent,
-            _ => uses.Select(ReleaseBy).LastOrDefault(release => release is not null),
-        };
+        Releases = [.. uses.Select(ReleaseBy).Append(UsingScopeOf(result)).OfType<IOperation>()];
+        lastRelease = Releases.Count == 0 ? null : Releases[Releases.Count - 1];
     }
 
     /// <summary>The variable of the handle, if there is one.</summary>
     public ILocalSymbol? Handle { get; }
+
+    /// <summary>The operations at whose end the handle is disposed: explicit calls, and the scopes of a <c>using</c>.</summary>
+    public IReadOnlyList<IOperation> Releases { get; }
 
     /// <summary>The operations of the acquiring function up to the release. Empty if it shows no release.</summary>
     public IEnumerable<IOperation> Steps => acquire.WholeMember().Where(step =>
@@ -50,8 +50,24 @@ internal sealed class HeldCode
         static bool IsScope(IOperation step) => step is IUsingOperation or IBlockOperation;
     }
 
+    /// <summary>Returns whether the handle's variable may have another value, such as null, at a release.</summary>
+    public bool IsReplacedBefore(IOperation release) => uses.Any(use => use.IsWritten() && use.IsBefore(release));
+
+    /// <summary>Returns whether a branch runs exactly if a try-acquire has returned a handle.</summary>
+    public bool RunsOnSuccess(IOperation branch) => branch.Parent is IConditionalOperation choice
+        && uses.Append(acquire).Any(use => use.Outermost().Parent == choice.Condition)
+        && IsNullTest(choice.Condition) == (branch == choice.WhenFalse);
+
     private static IOperation? ReleaseBy(IOperation use) =>
-        use.IsDisposed() || use.Outermost().IsDisposed() ? use : use.Outermost().Parent as IUsingOperation;
+        use.IsDisposed() || use.Outermost().IsDisposed() ? use : UsingScopeOf(use.Outermost());
+
+    private static IOperation? UsingScopeOf(IOperation value) =>
+        (value.Parent is IVariableInitializerOperation { Parent: { } variable } ? variable.Parent?.Parent?.Parent : value.Parent) switch
+        {
+            IUsingOperation statement => statement,
+            IUsingDeclarationOperation declaration => declaration.Parent,
+            _ => null,
+        };
 
     // A release in a branch that leaves, as in "if (done) { handle.Dispose(); return; }", does not affect later code.
     private static bool IsReleasedBefore(IOperation use, IOperation step) =>
@@ -68,9 +84,8 @@ internal sealed class HeldCode
         BranchesAround(acquire).Any(branch => !branch.Encloses(step)
             && (Leaves(branch) || BranchesAround(step).Any(other => !other.Encloses(acquire))));
 
-    private static IEnumerable<IOperation> BranchesAround(IOperation step) => step.Ancestors().Prepend(step)
-        .Where(each => each is ISwitchCaseOperation or ISwitchExpressionArmOperation
-            || (each.Parent is IConditionalOperation choice && choice.Condition != each));
+    private static IEnumerable<IOperation> BranchesAround(IOperation step) =>
+        step.Ancestors().Prepend(step).Where(Operations.IsBranch);
 
     /// <summary>Returns whether the acquire cannot have returned null, or a test has shown that it has not.</summary>
     private bool HasSucceededAt(IOperation step) =>

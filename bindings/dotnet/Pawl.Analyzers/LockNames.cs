@@ -50,6 +50,45 @@ internal sealed class LockNames(ValueSources sources)
             is null or "Reentrant" or "Owner" or "Shared" or "Limit" or "Names";
     }
 
+    /// <summary>Returns the names of a request with any options, or null if the source code does not list them.</summary>
+    public List<string>? OfAnyRequest(IOperation request, CallPath? path, int depth = 0)
+    {
+        (request, path) = Resolve(request, path);
+        if (request.Type?.SpecialType == SpecialType.System_String)
+            return [Formula(request, path)];
+        var list = OptionsOf(request).FirstOrDefault(option => option.Target.Variable()?.Name == "Names")?.Value
+            ?? (request as IObjectCreationOperation)?.Arguments.FirstOrDefault()?.Value;
+        if (list is null)
+            return request is IWithOperation copy && depth < MaxSteps ? OfAnyRequest(copy.Operand, path, depth + 1) : null;
+        var names = list.Elements().ToList();
+        return names.All(name => name.Type?.SpecialType == SpecialType.System_String)
+            ? [.. names.Select(name => Formula(name, path))]
+            : null;
+    }
+
+    /// <summary>
+    /// Returns whether a request visibly is exclusive, and should outlast a transaction. With an owner or a minimum hold
+    /// time, its lock can stay held after the release, so such a request does not count.
+    /// </summary>
+    public bool ProtectsTransaction(IOperation request, CallPath? path = null, int depth = 0)
+    {
+        (request, path) = Resolve(request, path);
+        return OptionsOf(request).All(IsNeutral) && (request is IWithOperation copy
+            ? depth < MaxSteps && ProtectsTransaction(copy.Operand, path, depth + 1)
+            : request is IObjectCreationOperation || request.Type?.SpecialType == SpecialType.System_String);
+
+        static bool IsNeutral(IAssignmentOperation option) => option.Target.Variable()?.Name switch
+        {
+            "OutlastTransaction" => option.Value.ConstantValue.Value is true,
+            "Shared" => option.Value.ConstantValue.Value is false,
+            var name => name is not ("Limit" or "Owner" or "MinHold"),
+        };
+    }
+
+    private static IEnumerable<IAssignmentOperation> OptionsOf(IOperation request) =>
+        ((request as IObjectCreationOperation)?.Initializer ?? (request as IWithOperation)?.Initializer)
+            ?.Initializers.OfType<IAssignmentOperation>() ?? [];
+
     /// <summary>Returns the name that a template of [Lock] or WithLock gives for the parameters of a method.</summary>
     public static string OfTemplate(string template, IMethodSymbol method) => Placeholder.Replace(template, match =>
         method.ParameterNamed(match.Groups["root"].Value) is { } parameter

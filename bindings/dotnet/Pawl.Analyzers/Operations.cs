@@ -46,6 +46,19 @@ internal static class Operations
 
     public static bool Encloses(this IOperation outer, IOperation inner) => outer.Syntax.Contains(inner.Syntax);
 
+    /// <summary>Returns whether the operation is one alternative of an if, a switch or a conditional expression.</summary>
+    public static bool IsBranch(this IOperation operation) => operation is ISwitchCaseOperation or ISwitchExpressionArmOperation
+        || (operation.Parent is IConditionalOperation choice && choice.Condition != operation);
+
+    /// <summary>Returns the variable that a pattern such as <c>not { } handle</c> declares.</summary>
+    public static ILocalSymbol? DeclaredVariable(this IPatternOperation pattern) => pattern switch
+    {
+        INegatedPatternOperation negated => negated.Pattern.DeclaredVariable(),
+        IRecursivePatternOperation recursive => recursive.DeclaredSymbol as ILocalSymbol,
+        IDeclarationPatternOperation declaration => declaration.DeclaredSymbol as ILocalSymbol,
+        _ => null,
+    };
+
     /// <summary>Returns the variable, parameter or member that the operation refers to.</summary>
     public static ISymbol? Variable(this IOperation value) => value switch
     {
@@ -59,7 +72,7 @@ internal static class Operations
     public static bool IsReassigned(this IOperation value) => value.Variable() is { } variable
         && value.WholeMember().Any(use => variable.Is(use.Variable()) && IsWritten(use));
 
-    private static bool IsWritten(IOperation use) => use.Parent switch
+    public static bool IsWritten(this IOperation use) => use.Parent switch
     {
         IAssignmentOperation { Parent: not IObjectOrCollectionInitializerOperation } write => write.Target == use,
         ITupleOperation tuple => IsWritten(tuple),
@@ -83,6 +96,12 @@ internal static class Operations
             .Any(each => each.Name is "ILockProvider" or "LockProviderExtensions" && each.IsIn("Pawl"))
             ? call.Arguments.FirstOrDefault(argument => argument.Parameter?.Type.Name == "LockRequest")?.Value
             : null;
+
+    /// <summary>Returns the delegate that a call such as RunAsync runs under its lock, and null for an acquire.</summary>
+    public static IOperation? LockedWork(this IInvocationOperation call) => call.Argument("work");
+
+    public static IOperation? Argument(this IInvocationOperation call, string parameter) =>
+        call.Arguments.FirstOrDefault(argument => argument.Parameter?.Name == parameter)?.Value;
 
     /// <summary>Returns the provider of a call that has a <see cref="LockRequest"/>.</summary>
     public static IOperation LockProvider(this IInvocationOperation call) => call.Instance ?? call.Arguments[0].Value;

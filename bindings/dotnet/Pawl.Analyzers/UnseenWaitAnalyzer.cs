@@ -1,5 +1,6 @@
 using System.Collections.Concurrent;
 using System.Collections.Immutable;
+using System.Globalization;
 using Microsoft.CodeAnalysis;
 using Microsoft.CodeAnalysis.Diagnostics;
 using Microsoft.CodeAnalysis.Operations;
@@ -42,29 +43,18 @@ internal sealed class UnseenWaitAnalyzer : DiagnosticAnalyzer
             {
                 if (step.Operation is IInvocationOperation acquire && acquire.LockRequest() is not null)
                     checks.Add(() => CheckAcquire(acquire, sources));
-                else if (step.Operation is IInvocationOperation call && IsWithLock(call))
-                    checks.Add(() => CheckEndpoint(call, sources));
-                else if (step is { Operation: IMethodBodyOperation body, ContainingSymbol: IMethodSymbol action }
-                    && TemplatesOf(action).Any())
-                    checks.Add(() => CheckHandler(action, body, TemplatesOf(action), sources));
+                else if (LockedEndpoint.IsDeclaredBy(step.Operation, step.ContainingSymbol))
+                    checks.Add(() => CheckEndpoint(LockedEndpoint.Of(step.Operation, step.ContainingSymbol, sources), sources));
             }, OperationKind.Invocation, OperationKind.MethodBody);
             start.RegisterCompilationEndAction(end =>
             {
                 // One wait can hide several acquires. Sort them, so that each build gives the same message.
                 foreach (var wait in checks.SelectMany(check => check()).GroupBy(problem => problem.Location))
-                    end.ReportDiagnostic(wait.OrderBy(problem => problem.GetMessage(), StringComparer.Ordinal).First());
+                    end.ReportDiagnostic(wait
+                        .OrderBy(problem => problem.GetMessage(CultureInfo.InvariantCulture), StringComparer.Ordinal).First());
             });
         });
     }
-
-    private static bool IsWithLock(IInvocationOperation call) =>
-        call.TargetMethod is { Name: "WithLock", ContainingAssembly.Name: "Pawl.AspNetCore" };
-
-    private static IEnumerable<string> TemplatesOf(IMethodSymbol method) => method.SelfAndOverridden()
-        .SelectMany(each => each.GetAttributes())
-        .Where(each => each.AttributeClass is { Name: "LockAttribute" } type && type.IsIn("Pawl.AspNetCore")
-            && !each.NamedArguments.Any(option => option.Key is "Shared" or "Limit" or "Provider"))
-        .SelectMany(LockedMethods.TemplatesOf);
 
     private static IEnumerable<Diagnostic> CheckAcquire(IInvocationOperation call, ValueSources sources)
     {
@@ -72,7 +62,7 @@ internal sealed class UnseenWaitAnalyzer : DiagnosticAnalyzer
         var held = names.OfRequest(call.LockRequest()!, null).ToList();
         if (held.Count == 0)
             return [];
-        var work = call.Arguments.FirstOrDefault(argument => argument.Parameter?.Name == "work")?.Value;
+        var work = call.LockedWork();
         var search = new NestedAcquireSearch(sources, held, call);
         if (work is null)
         {
@@ -85,33 +75,13 @@ internal sealed class UnseenWaitAnalyzer : DiagnosticAnalyzer
         return Describe(search, lambda?.Parameters.Length == 2 ? lambda.Parameters[0].Name : null);
     }
 
-    /// <summary>Checks the handler of a chain such as <c>app.MapPost(route, handler).WithLock(template)</c>.</summary>
-    private static IEnumerable<Diagnostic> CheckEndpoint(IInvocationOperation call, ValueSources sources)
+    private static IEnumerable<Diagnostic> CheckEndpoint(LockedEndpoint? endpoint, ValueSources sources)
     {
-        var templates = call.Arguments.Skip(1).SelectMany(names => names.Value.Elements())
-            .Select(name => name.ConstantValue.Value).OfType<string>();
-        IOperation? handler = null;
-        for (var link = call; link is not null && handler is null;
-            link = link.Arguments.FirstOrDefault()?.Value.WithoutConversions() as IInvocationOperation)
-        {
-            handler = link.Arguments.FirstOrDefault(argument => argument.Parameter?.Name == "handler")?.Value;
-        }
-        return (handler is null ? null : new LockNames(sources).Resolve(handler, null).Value) switch
-        {
-            IAnonymousFunctionOperation lambda => CheckHandler(lambda.Symbol, lambda, templates, sources),
-            IMethodReferenceOperation group =>
-                CheckHandler(group.Method, sources.BodyOf(group.Method, group), templates, sources),
-            _ => [],
-        };
-    }
-
-    private static IEnumerable<Diagnostic> CheckHandler(
-        IMethodSymbol method, IOperation? body, IEnumerable<string> templates, ValueSources sources)
-    {
-        var held = templates.Select(template => LockNames.OfTemplate(template, method)).ToList();
-        var search = new NestedAcquireSearch(sources, held, acquire: null);
-        search.VisitFunction(body);
-        var http = method.Parameters.FirstOrDefault(each => each.Type.Name == "HttpContext")?.Name ?? "HttpContext";
+        if (endpoint is null)
+            return [];
+        var search = new NestedAcquireSearch(sources, endpoint.Names, acquire: null);
+        search.VisitFunction(endpoint.Body);
+        var http = endpoint.Handler.Parameters.FirstOrDefault(each => each.Type.Name == "HttpContext")?.Name ?? "HttpContext";
         return Describe(search, $"{http}.GetLock()");
     }
 

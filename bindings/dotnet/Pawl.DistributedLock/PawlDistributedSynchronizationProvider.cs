@@ -11,7 +11,8 @@ namespace Pawl.DistributedLock;
 /// timeout waits forever, a timeout throws <see cref="TimeoutException"/>, and any string is a valid name. If Redis is
 /// unavailable or recovering for the whole timeout, the lock counts as not acquired, and a warning is logged. Denied
 /// access, and the failure of any other store, throw <see cref="LockStoreException"/>. Unlike in DistributedLock, an
-/// exclusive lock that is disposed inside a <c>TransactionScope</c> is held until that transaction has ended.
+/// exclusive lock that is disposed inside a <c>TransactionScope</c> or an EF Core transaction is held until that
+/// transaction has ended.
 /// </remarks>
 /// <param name="locks">The provider to use. It is not disposed.</param>
 public sealed class PawlDistributedSynchronizationProvider(ILockProvider locks)

@@ -76,9 +76,11 @@ internal sealed class CheckpointWriter(JobServices services, Schedule schedule)
         var due = Next;
         var stored = await location.ReadHolderAsync(cancellationToken);
         var checkpoint = new Checkpoint(due, await location.Store.ReadHistoryAsync(cancellationToken) ?? "");
+        // An equal checkpoint that is still held may be an acquire that was canceled, and then leaves nothing behind.
+        var isCurrent = stored is { State: LockHolderState.MinHold } && Checkpoint.Of(stored) == checkpoint && !(stored.HeldFor >= RefreshInterval);
         // Once a run is due, another instance may have started it and the store may have lost the record. A history
         // that was read after that loss would hide it.
-        if (services.Time.GetUtcNow() >= due || (Checkpoint.Of(stored) == checkpoint && !(stored!.HeldFor >= RefreshInterval)))
+        if (services.Time.GetUtcNow() >= due || isCurrent)
             return true;
         // A healthy holder is another instance that is just writing. Forcing it out would count as a lost lock.
         if (stored is { State: not LockHolderState.Healthy })

@@ -4,7 +4,8 @@ namespace Pawl;
 /// <remarks>
 /// Disposing is idempotent and never throws. It waits for the store to confirm the release, by default for up to 4.5 s.
 /// After that, the release is retried in the background. Garbage collection does not release a lock. Inside a
-/// <c>TransactionScope</c>, the release waits for the end of the transaction: see <see cref="LockRequest.OutlastTransaction"/>.
+/// <c>TransactionScope</c> or an EF Core transaction, the release waits for the end of the transaction: see
+/// <see cref="LockRequest.OutlastTransaction"/>.
 /// </remarks>
 public interface ILockHandle : IDisposable, IAsyncDisposable
 {

@@ -19,7 +19,7 @@ public sealed partial class LockProvider : ILockAdmin
     public Task<LockInfo?> InspectAsync(string name, CancellationToken cancellationToken = default)
     {
         CheckAdminCall(name, cancellationToken);
-        return InspectCoreAsync(name, blocking: false).WaitAsync(cancellationToken);
+        return InspectCoreAsync(name).WaitAsync(cancellationToken);
     }
 
     /// <inheritdoc/>
@@ -67,10 +67,9 @@ public sealed partial class LockProvider : ILockAdmin
         cancellationToken.ThrowIfCancellationRequested();
     }
 
-    internal async Task<LockInfo?> InspectCoreAsync(string name, bool blocking)
+    private async Task<LockInfo?> InspectCoreAsync(string name)
     {
-        var call = NativeCall.Start(Client.Pointer, blocking, name, StartInspect);
-        var result = blocking ? call.Result : await call.ConfigureAwait(false);
+        var result = await NativeCall.Start(Client.Pointer, blocking: false, name, StartInspect).ConfigureAwait(false);
         if (result.Code == Native.ENOTLOCKED)
             return null;
         result.ThrowIfFailed(name);

@@ -6,9 +6,9 @@ public static class LockProviderExtensions
     /// <summary>Acquires a lock, runs the work, and releases the lock.</summary>
     /// <remarks>
     /// <b>Commit inside the work.</b> The lock is released when the work returns, or when a surrounding
-    /// <c>TransactionScope</c> ends. If the caller or a unit of work commits after that, the next holder can read old
-    /// data. Use <see cref="IScopedLocks"/> in that case. If the work returns a lazy <c>IEnumerable</c>, it is
-    /// enumerated under the lock, and the caller gets an array.
+    /// <c>TransactionScope</c> or EF Core transaction ends. If the caller or a unit of work commits after that, the
+    /// next holder can read old data. Use <see cref="IScopedLocks"/> in that case. If the work returns a lazy
+    /// <c>IEnumerable</c>, it is enumerated under the lock, and the caller gets an array.
     /// </remarks>
     /// <param name="locks">The provider.</param>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>

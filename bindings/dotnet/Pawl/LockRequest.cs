@@ -65,9 +65,9 @@ public sealed record LockRequest
     public bool Reentrant { get; init; } = true;
 
     /// <summary>
-    /// Whether an exclusive lock stays held until the surrounding <c>TransactionScope</c> has ended, and whether its loss
-    /// rolls that transaction back. Default: true. Set it to false if the lock does not protect the transaction's data,
-    /// as for a cache.
+    /// Whether an exclusive lock stays held until the surrounding <c>TransactionScope</c> or EF Core transaction has
+    /// ended, and whether its loss stops that commit. Default: true. Set it to false if the lock does not protect the
+    /// transaction's data, as for a cache.
     /// </summary>
     public bool OutlastTransaction { get; init; } = true;
 

@@ -93,6 +93,8 @@ public static class PawlServiceCollectionExtensions
                 ? "AddPawl was already called, directly or by AddPawlDistributedLock. For a second store, call AddKeyedPawl."
                 : $"AddKeyedPawl was already called with the key '{key}'.");
         }
+        // Do not wait for the provider: a DbContext that has run a statement before notices a listener only a second later.
+        EfListener.Subscribe();
         var optionsName = key ?? Options.Options.DefaultName;
         services.AddOptions<PawlOptions>(optionsName).Configure(options =>
         {

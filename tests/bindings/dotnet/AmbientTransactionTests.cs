@@ -1,18 +1,22 @@
+using System.Diagnostics;
 using System.Transactions;
 using Medallion.Threading;
 using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Logging;
 using Pawl.DistributedLock;
 
 /// <summary>Locks that end inside a TransactionScope. AmbientTransactionScenarios has the tests with a real database.</summary>
 public sealed class AmbientTransactionTests : IDisposable
 {
+    private readonly RecordingLogger log = new();
     private readonly ServiceProvider services;
     private readonly LockProvider locks, others;
 
     public AmbientTransactionTests()
     {
         var url = NewMemoryUrl();
-        services = new ServiceCollection().AddPawl(url, options => options.WaitTimeout = Long).BuildServiceProvider();
+        services = new ServiceCollection().AddLogging(logging => logging.AddProvider(log))
+            .AddPawl(url, options => (options.WaitTimeout, options.Grace) = (Long, Short)).BuildServiceProvider();
         (locks, others) = (services.GetRequiredService<LockProvider>(), Connect(url));
     }
 
@@ -208,6 +212,73 @@ public sealed class AmbientTransactionTests : IDisposable
     }
 
     [Fact]
+    public async Task ALoopThatAMinimumHoldPacesDoesNotWaitForItsTransaction()
+    {
+        using var scope = Scope();
+        var clock = Stopwatch.StartNew();
+        for (var i = 0; i < 3; i++)
+            await locks.RunAsync(new("k") { MinHold = Short }, _ => Task.CompletedTask, Long);
+        Assert.InRange(clock.Elapsed, 1.9 * Short, Long / 2);
+        scope.Complete();
+    }
+
+    [Theory, InlineData(true), InlineData(false)]
+    public async Task AParticipantThatThrowsFreesTheLockOnlyAfterItHasReturned(bool commits)
+    {
+        var scope = Scope();
+        var wasHeld = false;
+        Transaction.Current!.EnlistVolatile(new Participant(() =>
+        {
+            Thread.Sleep(Short);
+            wasHeld = IsHeld();
+            throw new IOException("The connection is broken.");
+        }), EnlistmentOptions.None);
+        await PassAsync("k");
+        if (commits)
+            scope.Complete();
+        Assert.Throws<IOException>(scope.Dispose);
+        Assert.True(wasHeld);
+        await Eventually(() => !IsHeld());
+    }
+
+    [Theory, MemberData(nameof(Forms))]
+    public async Task ALossOfALockAroundTheScopeRollsBack(string form)
+    {
+        Exception? refusal = null;
+        await Record.ExceptionAsync(() => LockAsync(services, form, async () =>
+        {
+            using var scope = Scope();
+            Transaction.Current!.EnlistVolatile(new Participant(() => { }), EnlistmentOptions.None);
+            await locks.ForceReleaseAsync("k");
+            scope.Complete();
+            refusal = Record.Exception(scope.Dispose);
+        }));
+        Assert.IsType<LockLostException>(Assert.IsType<TransactionAbortedException>(refusal).InnerException);
+    }
+
+    [Fact]
+    public async Task ABackgroundTasksScopeDoesNotKeepTheLockUnderWhichItBegan()
+    {
+        TaskCompletionSource enlisted = new(TaskCreationOptions.RunContinuationsAsynchronously), released = new();
+        Task background;
+        await using (await locks.AcquireAsync("k"))
+        {
+            background = Task.Run(async () =>
+            {
+                using var scope = Scope();
+                Transaction.Current!.EnlistVolatile(new Participant(() => { }), EnlistmentOptions.None);
+                enlisted.SetResult();
+                await released.Task;
+                scope.Complete();
+            });
+            await enlisted.Task;
+        }
+        Assert.False(IsHeld());
+        released.SetResult();
+        await background;
+    }
+
+    [Fact]
     public async Task ReadersPermitsAndLocksThatOptOutAreNotKept()
     {
         using var scope = Scope();
@@ -247,18 +318,32 @@ public sealed class AmbientTransactionTests : IDisposable
         await job.Locks.HoldAsync("k");
         using var scope = Scope();
         await job.Locks.HoldAsync("k");
-        await others.ForceReleaseAsync("k");
+        await locks.ForceReleaseAsync("k");
         await Canceled(job.Locks.LostToken);
         AssertRollsBack(scope);
     }
 
     [Fact]
-    public async Task ATransactionPastTheMaximumHoldTimeIsToldTheFix()
+    public async Task ATransactionPastTheMaximumHoldTimeCommitsIfNobodyWaits()
+    {
+        using (var scope = Scope())
+        {
+            locks.Acquire(new("k") { MaxHold = Seconds(1) }).Dispose();
+            await Task.Delay(Seconds(1.5));
+            Assert.True(IsHeld());
+            scope.Complete();
+        }
+        Assert.Empty(log.Entries);
+    }
+
+    [Fact]
+    public async Task ATransactionPastTheMaximumHoldTimeLosesItsLockToAWaiterAndIsToldTheFix()
     {
         using var scope = Scope();
         var handle = await locks.AcquireAsync(new("k") { MaxHold = Short });
         await handle.DisposeAsync();
-        await Canceled(handle.LostToken);
+        using (Scope(TransactionScopeOption.Suppress))
+            Assert.True(await others.CanEnter("k", Long));
         Assert.Contains("OutlastTransaction = false", AssertRollsBack(scope).Message);
     }
 
@@ -297,5 +382,19 @@ public sealed class AmbientTransactionTests : IDisposable
         Assert.Equal(200, (await app.PostAsync(path)).Status);
         Assert.True(await heldAtCommit.Task);
         await app.ReleasedAsync();
+    }
+
+    /// <summary>A database that runs the action for its commit or rollback.</summary>
+    private sealed class Participant(Action finish) : IEnlistmentNotification
+    {
+        public void Prepare(PreparingEnlistment enlistment) => enlistment.Prepared();
+        public void Rollback(Enlistment enlistment) => Commit(enlistment);
+        public void InDoubt(Enlistment enlistment) => Commit(enlistment);
+
+        public void Commit(Enlistment enlistment)
+        {
+            finish();
+            enlistment.Done();
+        }
     }
 }

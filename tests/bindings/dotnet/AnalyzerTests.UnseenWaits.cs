@@ -1,3 +1,4 @@
+using System.Globalization;
 using Microsoft.CodeAnalysis;
 
 // Nested acquires behind a wait that pawl cannot see at run time.
@@ -59,7 +60,7 @@ public sealed partial class AnalyzerTests
     {
         Assert.Equal(line is null ? [] : [("PAWL010", DiagnosticSeverity.Warning)],
             problems.Select(problem => (problem.Id, problem.Severity)));
-        Assert.All(problems, problem => Assert.Contains($"'{line}'", problem.GetMessage()));
+        Assert.All(problems, problem => Assert.Contains($"'{line}'", problem.GetMessage(CultureInfo.InvariantCulture)));
     }
 
     private static Task<IReadOnlyList<Diagnostic>> AnalyzeUnderLockAsync(string statements) =>

@@ -17,6 +17,7 @@ public sealed partial class AnalyzerTests
     private static readonly MetadataReference[] References =
     [
         .. ((string)AppContext.GetData("TRUSTED_PLATFORM_ASSEMBLIES")!).Split(Path.PathSeparator)
+            .Concat(Directory.GetFiles(Path.Combine(AppContext.BaseDirectory, "orm")))
             .Select(path => MetadataReference.CreateFromFile(path)),
     ];
 

@@ -119,16 +119,19 @@ public sealed class DashboardTests
         await using var app = await WebApp.StartAsync(
             services => services.AddPawl(NewMemoryUrl()).AddSingleton<ILockAdmin>(store).AddSingleton<TimeProvider>(store.Clock),
             host => host.MapPawlDashboard("/locks").AllowAnonymous());
-        Assert.Equal(1, await ReadsAfter(0, "locks"));
-        Assert.Equal(2, await ReadsAfter(16, "locks"));
-        Assert.Equal(2, await ReadsAfter(199, "locks")); // the pause is 20 times as long as a scan
+        var reads = 1;
+        Assert.Equal(reads, await ReadsAfter(0, "locks"));
+        foreach (var pause in new[] { 15, 31, 63, 127, 200, 200 }) // it grows until it is 20 times as long as a scan
+        {
+            Assert.Equal(reads, await ReadsAfter(pause - 2, "locks"));
+            Assert.Equal(++reads, await ReadsAfter(2, "locks"));
+        }
         store.IsDown = true;
-        Assert.Equal(3, await ReadsAfter(2, "locks"));
-        Assert.Equal(3, await ReadsAfter(59, "locks"));
-        Assert.Equal(4, await ReadsAfter(2, "locks"));
+        Assert.Equal(reads, await ReadsAfter(1, "locks"));
         store.IsDown = false;
-        for (var reads = 5; reads <= 7; reads++)
-            Assert.Equal(reads, await ReadsAfter(61, "doctor"));
+        Assert.Equal(++reads, await ReadsAfter(1, "locks"));
+        for (var i = 0; i < 3; i++)
+            Assert.Equal(++reads, await ReadsAfter(61, "doctor"));
 
         async Task<int> ReadsAfter(int seconds, string route)
         {
@@ -138,7 +141,7 @@ public sealed class DashboardTests
         }
     }
 
-    /// <summary>Each read takes 10 s on a fake clock. With a real store, the test would last ten minutes.</summary>
+    /// <summary>Each scan or check takes 10 s on a fake clock. With a real store, the test would last ten minutes.</summary>
     private sealed class SlowStore : ILockAdmin
     {
         public FakeTimeProvider Clock { get; } = new();
@@ -146,7 +149,9 @@ public sealed class DashboardTests
         public int Reads { get; private set; }
         public string Address => "memory://";
 
-        public Task<LockList> ListAsync(string pattern, LockListOptions? options, CancellationToken ct) => Read(new LockList([]));
+        public Task<LockList> ListAsync(string pattern, LockListOptions? options, CancellationToken ct) =>
+            IsDown ? throw new LockStoreException("down") : pattern == "*" ? Read(new LockList([])) : Task.FromResult(new LockList([]));
+
         public Task<StoreReport> DiagnoseAsync(DiagnoseOptions? options, CancellationToken ct) => Read(new StoreReport { Findings = [] });
         public Task<LockInfo?> InspectAsync(string name, CancellationToken ct) => throw new NotSupportedException();
         public Task<bool> ForceReleaseAsync(string name, ForceReleaseOptions? options, CancellationToken ct) => throw new NotSupportedException();
@@ -155,7 +160,7 @@ public sealed class DashboardTests
         {
             Reads++;
             Clock.Advance(TimeSpan.FromSeconds(10));
-            return IsDown ? Task.FromException<T>(new LockStoreException("down")) : Task.FromResult(result);
+            return Task.FromResult(result);
         }
     }
 

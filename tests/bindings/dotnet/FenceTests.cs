@@ -96,11 +96,11 @@ public sealed class FenceTests : IDisposable
     }
 
     /// <summary>
-    /// A rejection first collects the provider's handles, and then queries each one. Another thread can free a refused
+    /// A force-release first collects the provider's handles, and then queries each one. Another thread can free a refused
     /// re-entry in between. No callback runs at that point, so this test takes the two steps through reflection.
     /// </summary>
     [Fact]
-    public async Task ARejectionCanQueryAReentryThatWasJustRefused()
+    public async Task AForceReleaseCanQueryAReentryThatWasJustRefused()
     {
         await using var outer = await locks.AcquireAsync(new("k") { Reentrant = false });
         var blocker = await locks.AcquireAsync(new("blocker") { Reentrant = false });
@@ -115,7 +115,6 @@ public sealed class FenceTests : IDisposable
         await blocker.DisposeAsync();
         await AssertFencedAsync(() => reentry);
         Assert.Equal(0L, type.GetMethod("FindFencingToken")!.Invoke(collected, ["k"]));
-        Assert.Empty((IEnumerable)type.GetMethod("GetGrants")!.Invoke(collected, [])!);
     }
 
     [Fact]

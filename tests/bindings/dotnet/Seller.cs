@@ -28,6 +28,10 @@ public sealed class Seller
             await WriteAsync(connection, fence);
             Step("committed");
         }
+        catch (TransactionAbortedException error) when (error.InnerException is LockLostException)
+        {
+            Step("aborted");
+        }
         catch (LockLostException error)
         {
             Step(error.Reason.ToString().ToLowerInvariant());

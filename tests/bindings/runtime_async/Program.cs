@@ -13,7 +13,23 @@ await using (await ReceiveAsync(granted))
     if (await locks.TryAcquireAsync("k", TimeSpan.FromMilliseconds(50)) is not null)
         throw new InvalidOperationException("The caller has re-entered.");
 }
+
+// A lone caller continues on its own thread. That must neither grow the stack nor change who re-enters.
+await Task.Run(LoopAsync);
 Console.WriteLine(((Delegate)OuterAsync).Method.MethodImplementationFlags);
+
+async Task LoopAsync()
+{
+    for (var grants = 0; grants < 3000; grants++)
+    {
+        await using var handle = await locks.AcquireAsync("k");
+        if (grants % 97 != 0)
+            continue;
+        if (new System.Diagnostics.StackTrace().FrameCount > 60)
+            throw new InvalidOperationException("The stack grows.");
+        await InnerAsync();
+    }
+}
 
 async Task OuterAsync()
 {

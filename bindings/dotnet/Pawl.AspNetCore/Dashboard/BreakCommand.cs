@@ -40,18 +40,20 @@ internal sealed partial class BreakCommand
     private bool IsAvailable { get; }
 
     /// <summary>Returns the C# statement for one holder, or "" if <see cref="ILockAdmin"/> cannot break the lock.</summary>
-    public static string ToCode(LockInfo info, LockHolder holder) => info.IsForeign || info.RawName is not null ? ""
+    public static string ToCode(LockInfo info, LockHolder holder, bool immediately) => info.IsForeign || info.RawName is not null ? ""
         : $"await lockAdmin.ForceReleaseAsync(\"{JavaScriptEncoder.UnsafeRelaxedJsonEscaping.Encode(info.Name)}\","
-            + (holder.State == LockHolderState.Evicted ? " new() { Immediately = true });" : $" new() {{ FencingToken = {holder.FencingToken} }});");
+            + (holder.State == LockHolderState.Evicted ? " new() { Immediately = true });"
+                : $" new() {{ FencingToken = {holder.FencingToken}{(immediately ? ", Immediately = true" : "")} }});");
 
     /// <summary>Returns the shell command for one holder, or "" if there is none.</summary>
-    public string ToShell(LockInfo info, LockHolder holder)
+    public string ToShell(LockInfo info, LockHolder holder, bool immediately)
     {
         // An argument ends at a NUL, so the command would break the lock with the shorter name.
         if (!IsAvailable || info.Name.Contains('\0', StringComparison.Ordinal))
             return "";
         var target = info.IsForeign ? "--now --foreign"
             : holder.State == LockHolderState.Evicted ? "--now"
+            : immediately ? $"--token {holder.FencingToken} --now"
             : $"--token {holder.FencingToken}";
         return $"{before} break {target}{options}{(OptionOrAddress().IsMatch(info.Name) ? " --" : "")} {ShellWord(info.NameBytes)}{after}";
     }

@@ -1,5 +1,4 @@
 using System.Globalization;
-using System.Text;
 using System.Text.Json;
 using System.Text.Json.Nodes;
 using Microsoft.AspNetCore.Http;
@@ -14,7 +13,7 @@ namespace Pawl.AspNetCore;
 /// </summary>
 internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvider clock, ILogger logger)
 {
-    private const int MaxKeys = 1_000_000, DefaultPageSize = 100, MaxPageSize = 10_000, MaxOffset = 1_000_000_000;
+    private const int DefaultPageSize = 100, MaxPageSize = 10_000, MaxOffset = 1_000_000_000;
     private static readonly string[] Severities = ["ok", "info", "skipped", "warn", "fail"];
 
     // From the least to the most urgent. MinHold ranks lowest, because that holder has already released.
@@ -25,12 +24,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
         LockHolderState.Late, LockHolderState.Corrupt, LockHolderState.NoExpiry,
     ];
 
-    private readonly SharedScan<LockList> locks = new(
-        () => admin.ListAsync(pattern, new() { MaxKeys = MaxKeys, FindsTraces = true }), TimeSpan.FromSeconds(1), pausesAfterSlowRead: true, clock);
-
-    private readonly SharedScan<StoreReport> report = new(
-        () => admin.DiagnoseAsync(new() { ReadOnly = true }), TimeSpan.FromMinutes(1), pausesAfterSlowRead: false, clock);
-
+    private readonly StoreCache cache = new(admin, pattern, clock);
     private readonly BreakCommand command = new((admin as LockProvider)?.AddressForCommands, admin.Address, PrefixOf(admin));
 
     private string? loggedDenial;
@@ -40,22 +34,23 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
     public static Task SendProblemAsync(HttpContext http, int status, string message) =>
         SendAsync(http, status, new() { ["status"] = status, ["message"] = message });
 
-    public Task SendLocksAsync(HttpContext http) => ServeAsync(http, locks, all => all.Traces == StoreTraces.NoFolder
+    public Task SendLocksAsync(HttpContext http) => ServeAsync(http, cache.GetLocksAsync(), scan => scan.Value.Traces == StoreTraces.NoFolder
         ? StoreProblem("PAWL_EADDRESS", "The lock folder does not exist", "")
-        : PageJson(all, http.Request.Query));
+        : PageJson(scan, http.Request.Query));
 
-    public Task SendReportAsync(HttpContext http) => ServeAsync(http, report, result => new()
+    public Task SendReportAsync(HttpContext http) => ServeAsync(http, cache.GetReportAsync(), report => new()
     {
-        ["worst"] = Severities[(int)result.Worst],
-        ["findings"] = new JsonArray([.. result.Findings.Select(FindingJson)]),
+        ["worst"] = Severities[(int)report.Value.Worst],
+        ["age_ms"] = Ms(report.Age),
+        ["findings"] = new JsonArray([.. report.Value.Findings.Select(FindingJson)]),
     });
 
-    private async Task ServeAsync<T>(HttpContext http, SharedScan<T> scan, Func<T, JsonObject> toJson)
+    private async Task ServeAsync<T>(HttpContext http, Task<T> read, Func<T, JsonObject> toJson)
     {
         JsonObject reply;
         try
         {
-            reply = toJson(await scan.GetAsync().WaitAsync(http.RequestAborted));
+            reply = toJson(await read.WaitAsync(http.RequestAborted));
         }
         catch (BadHttpRequestException error)
         {
@@ -83,6 +78,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
         ["message"] = message,
         ["detail"] = detail,
         ["store"] = admin.Address,
+        ["prefix"] = Printable.Escape(PrefixOf(admin)),
     };
 
     private static string PrefixOf(ILockAdmin admin) => admin is LockProvider { Prefix: { Length: > 0 } prefix }
@@ -92,20 +88,21 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
     private static Task SendAsync(HttpContext http, int status, JsonObject body) =>
         Results.Text(body.ToJsonString(), "application/json", statusCode: status).ExecuteAsync(http);
 
-    private JsonObject PageJson(LockList all, IQueryCollection query)
+    private JsonObject PageJson(Snapshot<LockList> scan, IQueryCollection query)
     {
+        var all = scan.Value;
         var (offset, limit) = (Count("offset", 0, MaxOffset), Count("limit", DefaultPageSize, MaxPageSize));
         var (minWaiters, exact) = (Count("contended", 0, 1), (string?)query["name"]);
-        var search = AsShown(Encoding.UTF8.GetBytes(query["q"].ToString()));
+        var search = LockSearch.Prepare(query["q"].ToString(), PrefixOf(admin), all);
         // The list is sorted by name, and orderby keeps that order among equals.
         var matches = (
             from info in all
             where info.WaiterCount >= minWaiters && (exact is null || NameOf(info) == exact)
-            where search == "" || Matches(AsShown(info.NameBytes)) || Matches(NameOf(info))
-                || info.Holders.Any(holder => Matches(Printable.Escape(holder.Owner)) || Matches(Printable.Escape(holder.Host)))
+            let match = search.MatchLock(info)
+            where match != LockSearch.Match.None
             let worst = WorstHolder(info)
             let urgency = UrgencyOf(info, worst)
-            orderby urgency descending, urgency == Urgency.Problem ? Rank(worst.State) : 0 descending, worst.HeldFor descending
+            orderby match, urgency descending, urgency == Urgency.Problem ? Rank(worst.State) : 0 descending, worst.HeldFor descending
             select info).ToList();
         return new()
         {
@@ -114,7 +111,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
             ["pattern"] = Printable.Escape(pattern),
             ["traces"] = ToKebabCase(all.Traces),
             ["break_variables"] = new JsonArray([.. command.Variables.Select(name => (JsonNode)name)]),
-            ["age_ms"] = Ms(locks.Age),
+            ["age_ms"] = Ms(scan.Age),
+            ["next_scan_ms"] = Ms(cache.UntilNextScan(scan)),
             ["truncated"] = all.IsTruncated,
             ["may_miss_shards"] = all.MayMissShards,
             ["n_unreadable"] = all.UnreadableCount,
@@ -122,10 +120,6 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
             ["matched"] = matches.Count,
             ["locks"] = new JsonArray([.. matches.Skip(offset).Take(limit).Select(LockJson)]),
         };
-
-        static string AsShown(byte[] text) => Printable.EscapeName(text, doubleBackslashes: false);
-
-        bool Matches(string text) => text.Contains(search, StringComparison.OrdinalIgnoreCase);
 
         int Count(string name, int fallback, int max) => !query.TryGetValue(name, out var text) ? fallback
             : int.TryParse(text, NumberStyles.None, CultureInfo.InvariantCulture, out var count) && count <= max ? count
@@ -180,14 +174,17 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
         ["host"] = Printable.Escape(holder.Host),
         ["pid"] = holder.ProcessId,
         ["state"] = ToKebabCase(holder.State),
+        ["revoked"] = holder.IsRevoked,
         ["count"] = holder.HoldCount,
         ["token"] = holder.FencingToken,
         ["held_ms"] = Ms(holder.HeldFor),
         ["remaining_ms"] = Ms(holder.Remaining),
         ["lease_ms"] = Ms(holder.Lease ?? TimeSpan.Zero),
-        ["break_command"] = command.ToShell(info, holder),
+        ["break_command"] = command.ToShell(info, holder, immediately: false),
+        ["break_now_command"] = holder.IsRevoked ? command.ToShell(info, holder, immediately: true) : "",
         // The pawl command may not be installed beside the application, so the page shows C# code too.
-        ["break_code"] = BreakCommand.ToCode(info, holder),
+        ["break_code"] = BreakCommand.ToCode(info, holder, immediately: false),
+        ["break_now_code"] = holder.IsRevoked ? BreakCommand.ToCode(info, holder, immediately: true) : "",
     };
 
     private static JsonObject WaiterJson(LockWaiter waiter) => new()

@@ -106,7 +106,7 @@ internal sealed class EndpointLock
             // TryAcquireAsync avoids the cost of throwing for each busy request, but needs an explicit timeout. The
             // default timeout of a decorator or mock is unknown, so those get AcquireAsync.
             var handle = provider is LockProvider own
-                ? await own.TryAcquireAsync(initial, GetTimeout(request) ?? own.WaitTimeout, http.RequestAborted)
+                ? await own.TryAcquireAsHolderAsync(initial, GetTimeout(request) ?? own.WaitTimeout, http.RequestAborted)
                 : await provider.AcquireAsync(initial, GetTimeout(request), http.RequestAborted);
             if (handle is null)
                 return Refuse(call, LockBusyException.For(request));

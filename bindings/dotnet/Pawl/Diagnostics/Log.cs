@@ -13,7 +13,7 @@ internal static partial class Log
         "If the work has already ended, the lock was never released: dispose its handle with 'await using'. " + SlowWorkAdvice;
     public const string LongScopeAdvice = "Its scope has not ended, and IScopedLocks holds a lock until then. Create a scope"
         + " for each job, row or event, and call BindToScope on it";
-    public const string LongTransactionAdvice = "Its TransactionScope has not ended, and keeps the lock until then. Raise MaxHold,"
+    public const string LongTransactionAdvice = "Its transaction has not ended, and keeps the lock until then. Raise MaxHold,"
         + " or set OutlastTransaction = false if the lock does not protect the transaction's data";
 
     /// <summary>

@@ -54,35 +54,23 @@ internal sealed partial class LockHandle
         }
         catch (DbException error) when (error.SqlState is NotHeld or NoTransaction or NoSchema)
         {
-            var grants = GetGrants();
-            if (error.SqlState == NotHeld && !IsLost && await HasOneEndedAsync(grants, blocking).ConfigureAwait(false) == true)
-                Reject(grants);
+            // A failed check alone proves no loss: a transaction whose snapshot is older than the grant fails too, and
+            // its retry can succeed.
+            if (error.SqlState == NotHeld && !IsLost && (await ConfirmAsync(blocking).ConfigureAwait(false)).Code == Native.ENOTLOCKED)
+                Reject(GetGrants());
             throw Translate(error);
         }
     }
 
-    // Returns whether the store, on pawl's own connection, shows that one of the grants has ended. A failed check alone
-    // does not prove that: a transaction whose snapshot is older than the grant fails too, and its retry can succeed.
-    // Returns null if the store does not reply, which proves no loss.
-    private async Task<bool?> HasOneEndedAsync(Grant[] grants, bool blocking)
+    // Queries the store on pawl's own connection. ENOTLOCKED means that a grant has ended, and an error proves nothing.
+    private Task<Result> ConfirmAsync(bool blocking)
     {
-        try
-        {
-            foreach (var grant in grants)
-            {
-                var info = await provider.InspectCoreAsync(grant.Name, blocking).ConfigureAwait(false);
-                var mayBeHeld = info is not null && (info.HolderCount > info.Holders.Count
-                    || info.Holders.Any(holder => holder.FencingToken == grant.Token && holder.State != LockHolderState.InTransaction));
-                if (!mayBeHeld)
-                    return true;
-            }
-        }
-        catch (Exception error) when (error is PawlException or ObjectDisposedException)
-        {
-            return null;
-        }
-        return false;
+        var call = NativeCall.Start(provider.Client.Pointer, blocking, pointer, StartConfirm);
+        return blocking ? Task.FromResult(call.Result) : call;
     }
+
+    private static unsafe int StartConfirm(LockPointer pointer, nint arg) =>
+        Native.pawl_lock_confirm_async(pointer, &NativeCall.OnDone, arg);
 
     private string GetAssertSql()
     {

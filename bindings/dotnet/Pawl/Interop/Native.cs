@@ -21,7 +21,7 @@ internal static unsafe partial class Native
     internal const string BusyDetail = "it was not released in time; retry later, or allow a longer wait";
     public const int EBUSY = -100, ECANCELED = -101, ENOTHELD = -102, ENOTLOCKED = -103;
     public const int ELOST_TAKEN = -110, ELOST_EXPIRED = -111, ELOST_UNREACHABLE = -112;
-    public const int ELOST_MAX_HOLD = -113, ELOST_REVOKED = -114;
+    public const int ELOST_MAX_HOLD = -113, ELOST_REVOKED = -114, ELOST_FENCED = -115;
     public const int CLASS_USAGE = 1, CLASS_DENIED = 4;
     public const int EVENT_LOST = 3;
     public const int MODE_EXCLUSIVE = 0, MODE_SHARED = 1, MODE_SEMAPHORE = 2;
@@ -30,7 +30,7 @@ internal static unsafe partial class Native
     public const int SQL_TABLE = 0, SQL_CLAIM = 1, SQL_CHECK = 2;
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
-    public const uint NO_RENEW = 1, FORCE_NOW = 1, LIST_TRACES = 2, REDACT_REMOVE = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
+    public const uint EAGER = 2, NO_RENEW = 1, FORCE_NOW = 1, LIST_TRACES = 2, REDACT_REMOVE = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
     public const long FOREVER = -1, NO_WAIT = -2, NO_GRACE = -2;
     public const long LEASE_MIN_MS = 100, LEASE_MAX_MS = 3600000, WAIT_MAX_MS = 604800000, MAX_HOLD_MAX_MS = 2592000000;
 
@@ -216,6 +216,12 @@ internal static unsafe partial class Native
     public static partial void pawl_lock_free(nint handle);
     [LibraryImport(Library)]
     public static partial int pawl_lock_check(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_keep(LockPointer handle);
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_confirm_async(LockPointer handle, delegate* unmanaged<nint, int, void> callback, nint arg);
+    [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
+    public static partial int pawl_reject(ClientPointer client, string name, long token);
     [LibraryImport(Library)]
     public static partial int pawl_lock_renewal_error(LockPointer handle);
     [LibraryImport(Library)]

@@ -13,6 +13,7 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
     private static List<NativeCall>? finished;
 
     private readonly bool blocking = blocking;
+    private readonly Thread caller = Thread.CurrentThread;
     private Result result;
 
     // Start and Complete each add 1. The second of them completes the task.
@@ -92,11 +93,13 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
     private static void Complete(nint arg, Result result)
     {
         var call = Take(arg);
-        call.result = result;
+        call.result = result with { IsImmediate = call.caller == Thread.CurrentThread };
         if (Interlocked.Increment(ref call.arrivals) == 1)
             return;
         if (call.blocking)
             call.SetResult(result);
+        else if (finished is [{ result.Pointer: 0 }] && result.Pointer != 0)
+            finished.Insert(0, call); // in a handoff, other callers wait for the new holder, but not for the old one
         else
             (finished ??= []).Add(call);
     }

@@ -43,6 +43,7 @@ internal sealed class NativeClient
             wait_ms = Native.ToMs(options.WaitTimeout, zero: Native.NO_WAIT),
             max_hold_ms = Native.ToMs(options.MaxHold),
             grace_ms = Native.ToMs(options.Grace, zero: Native.NO_GRACE),
+            flags = Native.EAGER,
             log_level = logger.IsEnabled(LogLevel.Debug) ? Native.LOG_DEBUG
                 : logger.IsEnabled(LogLevel.Information) ? Native.LOG_INFO : Native.LOG_WARN,
             log = &OnLog,

@@ -5,6 +5,9 @@ namespace Pawl;
 /// </summary>
 internal readonly record struct Result(int Code, string Detail = "", nint Pointer = 0)
 {
+    /// <summary>True if libpawl delivered the result to the calling thread, before the call returned.</summary>
+    public bool IsImmediate { get; init; }
+
     /// <summary>
     /// Captures a result code together with libpawl's error detail. Call this right after the native call and on the
     /// same thread, because the detail is thread-local, and the next call can overwrite it.
@@ -22,6 +25,7 @@ internal readonly record struct Result(int Code, string Detail = "", nint Pointe
         Native.ELOST_UNREACHABLE => LockLossReason.Unreachable,
         Native.ELOST_MAX_HOLD or Native.EXPIRING => LockLossReason.MaxHold,
         Native.ELOST_REVOKED => LockLossReason.Revoked,
+        Native.ELOST_FENCED => LockLossReason.Fenced,
         _ => null,
     };
 

@@ -28,10 +28,26 @@ internal static class AwaitChain
     /// <param name="holder">A task, or a continuation of an async method. Anything else is never reached.</param>
     public static Route? Follow(Task? start, object? holder) => Search(start, holder, throughEarlyEnds: false);
 
+    /// <summary>Returns whether the holder waits for the task now, even if through <c>WaitAsync</c> or <c>WhenAny</c>.</summary>
+    public static bool IsAwaited(Task? start, object? holder) => Search(start, holder, throughEarlyEnds: true) is { ReachesHolder: true };
+
     /// <summary>Returns whether the holder waits for the task only through <c>WaitAsync</c> or <c>WhenAny</c>.</summary>
     public static bool IsAwaitedWithEarlyEnd(Task? start, object? holder) =>
-        Search(start, holder, throughEarlyEnds: true) is { ReachesHolder: true }
-        && Follow(start, holder) is not { ReachesHolder: true };
+        IsAwaited(start, holder) && Follow(start, holder) is not { ReachesHolder: true };
+
+    /// <summary>Returns the holder's task and the tasks that wait for it, innermost first.</summary>
+    public static Task[] CallersOf(object? holder) => [.. EnumerateCallers(holder)];
+
+    /// <summary>Like <see cref="CallersOf"/>, but follows the chain only as far as the result is read.</summary>
+    public static IEnumerable<Task> EnumerateCallers(object? holder)
+    {
+        var steps = 0;
+        for (var node = NodeOf(holder); node is not null && steps++ < MaxSteps; node = RuntimeInternals.WaitersOf(node).FirstOrDefault())
+        {
+            if (node is Task task)
+                yield return task;
+        }
+    }
 
     /// <summary>
     /// Returns whether each unfinished task of a <c>Task.WhenAll</c> is waiting for one of the given tasks.

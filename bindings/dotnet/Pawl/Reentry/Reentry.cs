@@ -25,13 +25,18 @@ internal static class Reentry
     // The custom property in which an Activity remembers the last lock acquired under it, to explain a timeout.
     private const string LastFrameProperty = "Pawl.LastFrame";
 
+    private const string DeadlockAdvice = "That transaction may be waiting for a database row or another lock that the caller"
+        + " holds. To avoid this deadlock, acquire the lock before the transaction begins, or set OutlastTransaction = false if"
+        + " the lock does not protect the transaction's data";
+
     /// <summary>
     /// If the calling code already holds the lock, waits until this acquire may re-enter it, and returns a plan with
     /// the holder's owner. Returns a plan for a new owner if there is no such holder, or once it has released the lock.
     /// </summary>
-    public static async ValueTask<AcquirePlan> WaitAsync(LockProvider provider, LockRequest request,
+    public static async ValueTask<AcquirePlan> WaitAsync(LockHandle handle,
         TransactionLocks? transaction, TimeSpan? timeout, bool blocking, CancellationToken cancellationToken)
     {
+        var (provider, request) = (handle.Provider, handle.Request);
         while (ReentryFrame.Find(provider, request) is { } frame)
         {
             frame.RefuseUpgrade(request);
@@ -54,7 +59,9 @@ internal static class Reentry
             {
                 frame.ReentrySemaphore.Release();
                 var commit = new LockWait(provider, request, wait.Remaining, blocking, cancellationToken);
-                if (!await commit.UntilAsync(uncommitted.Ended).ConfigureAwait(false))
+                if (await uncommitted.IsContinuedByCallerAsync(handle, commit).ConfigureAwait(false))
+                    (transaction, handle.Entered) = (uncommitted, [uncommitted]);
+                else if (!await commit.UntilAsync(uncommitted.Ended).ConfigureAwait(false))
                     return new() { Admission = Admission.BehindParallelTask };
                 timeout = commit.Remaining;
                 continue;
@@ -91,11 +98,18 @@ internal static class Reentry
         var lastFrame = caller?.GetCustomProperty(LastFrameProperty) as ReentryFrame;
         if (lastFrame?.Excludes(provider, request, plan.Owner) == true)
             return LockBusyException.BehindParallelTask(request);
-        if (TransactionLocks.IsKept(provider, request))
+        var keeping = TransactionLocks.FindKeeping(provider, request);
+        if (keeping is [{ Flow: not null }, ..])
+        {
+            return LockBusyException.For(request, "an EF Core transaction of this process keeps it until the commit or rollback."
+                + $" {DeadlockAdvice}. To acquire it again in that transaction, await the acquire from the transaction's method");
+        }
+        if (keeping is not [])
         {
             return LockBusyException.For(request, "a TransactionScope of this process keeps it until its transaction ends. Code in"
                 + " another transaction, or in a scope with RequiresNew or Suppress, must wait for that. The same transaction"
-                + " cannot combine names that it has locked in separate nested or parallel calls: acquire them together from the start");
+                + " cannot combine names that it has locked in separate nested or parallel calls: acquire them together from the start. "
+                + DeadlockAdvice);
         }
         var isHeldHere = request is { Reentrant: true, Limit: null } && request.NameArray.Any(name =>
             provider.Holders.GetValueOrDefault(name)?.Frame?.Excludes(provider, request, plan.Owner) == true);

@@ -47,6 +47,9 @@ internal sealed class ReentryFrame
     /// <summary>The handle whose lock a nested acquire re-enters, or null if the frame has ended.</summary>
     public LockHandle? Handle => handle;
 
+    /// <summary>The frame that this frame has re-entered. Null in the root frame.</summary>
+    public ReentryFrame? Parent => parent;
+
     /// <summary>
     /// Who works under this frame: a task, the continuation with which a method awaited the acquire, or a
     /// <see cref="BlockingHolder"/>.

@@ -1,23 +1,25 @@
-using System.Collections.Concurrent;
-using System.Transactions;
-
 namespace Pawl;
 
 /// <summary>
-/// The locks of one ambient transaction. It keeps each exclusive lock whose handle is disposed before the transaction
-/// has ended, and refuses the commit if a lock is lost. Thread-safe.
+/// The locks of one transaction. It keeps each exclusive lock whose handle is disposed before the transaction has
+/// ended, and finds the lost locks that must stop the commit. Thread-safe.
 /// </summary>
 /// <remarks>
 /// An acquire in the same transaction gets a kept lock by using its owner, but only while no other handle is using
 /// that lock. Otherwise it waits in the store as a new owner, and is interrupted when the other handle is disposed.
+/// <see cref="AmbientTransaction"/> and <see cref="EfTransaction"/> report the commit and the end.
 /// </remarks>
-internal sealed class TransactionLocks : IEnlistmentNotification
+/// <param name="flow">Null if the transaction is an ambient one, which its code finds by itself.</param>
+internal sealed class TransactionLocks(TransactionFlow? flow)
 {
-    private static readonly ConcurrentDictionary<Transaction, TransactionLocks> Open = new();
+    private static readonly TimeSpan PollInterval = TimeSpan.FromMilliseconds(50);
 
     // Guards the fields of all instances, because one handle can belong to several transactions. System.Transactions
     // holds its own lock while it calls End, so no code may call a Transaction while it holds this one.
     private static readonly Lock StateLock = new();
+
+    // The open transactions that keep a lock. The array is replaced, so that every acquire can read it without a lock.
+    private static volatile TransactionLocks[] keeping = [];
 
     private readonly TaskCompletionSource ended = new(TaskCreationOptions.RunContinuationsAsynchronously);
 
@@ -34,6 +36,13 @@ internal sealed class TransactionLocks : IEnlistmentNotification
     private readonly HashSet<LockHandle> firstAcquires = [];
     private readonly Dictionary<LockProvider, LockHandle> spareOwners = [];
 
+    // The first acquires under which a transaction of EF Core has not run a statement yet. It does not keep them.
+    private readonly HashSet<LockHandle> unused = [];
+
+    // The locks that are held around the transaction. Their loss stops the commit, but the transaction does not keep them.
+    private readonly HashSet<LockHandle> watched = [];
+    private Timer? poll;
+
     /// <summary>How an acquire in the transaction calls libpawl.</summary>
     /// <param name="Owner">The owner to acquire as. Null creates a new owner.</param>
     /// <param name="Reentered">The kept lock that the acquire re-enters, if any.</param>
@@ -43,26 +52,33 @@ internal sealed class TransactionLocks : IEnlistmentNotification
     /// <summary>Completes once the transaction has committed or rolled back.</summary>
     public Task Ended => ended.Task;
 
-    /// <summary>Returns the locks of the caller's transaction, or null if the caller has no open transaction.</summary>
-    public static TransactionLocks? OfCaller()
+    /// <summary>The code that continues a transaction of EF Core. Null for an ambient transaction.</summary>
+    public TransactionFlow? Flow => flow;
+
+    /// <summary>Returns the transactions of this process that keep one of the requested names.</summary>
+    public static TransactionLocks[] FindKeeping(LockProvider provider, LockRequest request)
     {
-        if (AmbientTransaction.Find() is not { } transaction)
-            return null;
-        if (Open.TryGetValue(transaction, out var known))
-            return known;
-        var created = new TransactionLocks();
-        var locks = Open.GetOrAdd(transaction, created);
-        if (locks == created)
-            created.Enlist(transaction);
-        return locks.Ended.IsCompleted ? null : locks;
+        if (keeping is [])
+            return [];
+        lock (StateLock)
+            return Array.FindAll(keeping, open => request.NameArray.Any(name => open.keptByName.ContainsKey((provider, name))));
     }
 
-    /// <summary>Returns whether a transaction of this process keeps one of the requested names.</summary>
-    public static bool IsKept(LockProvider provider, LockRequest request)
+    /// <summary>
+    /// Returns the caller's transaction of EF Core if it keeps other names, whose owner the acquire should share. With
+    /// different owners, the transaction could not acquire these names together later.
+    /// </summary>
+    public static async ValueTask<TransactionLocks?> FindSharingOwnerAsync(LockHandle handle, bool blocking, CancellationToken cancellationToken)
     {
-        lock (StateLock)
-            return Open.Any(open => request.NameArray.Any(name => open.Value.keptByName.ContainsKey((provider, name))));
+        if (!handle.Request.ProtectsTransaction || Array.Find(keeping, open => open.Flow?.MayIncludeCaller == true) is not { } found)
+            return null;
+        var noWait = new LockWait(handle.Provider, handle.Request, TimeSpan.Zero, blocking, cancellationToken);
+        return await found.IsContinuedByCallerAsync(handle, noWait).ConfigureAwait(false) ? found : null;
     }
+
+    /// <summary>Returns whether this is a transaction of EF Core, and the caller of an acquire is continuing it.</summary>
+    public Task<bool> IsContinuedByCallerAsync(LockHandle handle, LockWait wait) =>
+        flow?.IncludesCallerAsync(handle, wait) ?? Task.FromResult(false);
 
     /// <summary>Registers an acquire, which must end with <see cref="Add"/> or <see cref="Remove"/>.</summary>
     /// <param name="handle">The handle that is about to start.</param>
@@ -84,10 +100,19 @@ internal sealed class TransactionLocks : IEnlistmentNotification
     {
         lock (StateLock)
         {
-            interrupts.Remove(handle);
+            // The first call ends the acquire, and any later one reports a statement.
+            if (!interrupts.Remove(handle))
+                unused.Remove(handle);
             if (!Ended.IsCompleted && handle.TryAttach(this))
                 inUse[handle] = handle.OwnerUnlessReleased;
         }
+    }
+
+    /// <summary>Lets a loss of these locks stop the commit.</summary>
+    public void Watch(IEnumerable<LockHandle> handles)
+    {
+        lock (StateLock)
+            watched.UnionWith(handles);
     }
 
     /// <summary>
@@ -101,10 +126,18 @@ internal sealed class TransactionLocks : IEnlistmentNotification
         {
             interrupts.Remove(handle);
             inUse.Remove(handle);
-            var isFirstAcquire = firstAcquires.Remove(handle);
-            if (isHeld && !Ended.IsCompleted && handle.Request.ProtectsTransaction && !IsRedundant(handle))
+            var isFirstAcquire = firstAcquires.Remove(handle) || (flow is not null && !handle.HasGivenOwner);
+            if (unused.Remove(handle))
+            {
+                // Another transaction or a minimum hold time can still hold the name, and its owner could then re-enter it.
+                if (isHeld && handle.HasGivenOwner)
+                    spareOwners.Remove(handle.Provider);
+            }
+            else if (isHeld && !Ended.IsCompleted && handle.Request.ProtectsTransaction && !IsRedundant(handle))
             {
                 handle.KeepForTransaction();
+                if (kept is [])
+                    keeping = [.. keeping, this];
                 kept.Add(handle);
                 if (isFirstAcquire)
                     spareOwners[handle.Provider] = handle;
@@ -119,11 +152,12 @@ internal sealed class TransactionLocks : IEnlistmentNotification
             interrupt.Cancel();
     }
 
-    void IEnlistmentNotification.Prepare(PreparingEnlistment enlistment)
+    /// <summary>Returns the reason why the transaction must not commit, or null if there is none.</summary>
+    public Exception? FindFailure()
     {
         LockHandle[] disposed, all;
         lock (StateLock)
-            (disposed, all) = ([.. kept], [.. kept, .. inUse.Keys.Where(handle => handle.Request.ProtectsTransaction)]);
+            (disposed, all) = ([.. kept], [.. kept, .. inUse.Keys.Where(handle => handle.Request.ProtectsTransaction), .. watched]);
         // The reply to a release shows a lock that was deleted since its last renewal. For a kept lock, that reply
         // comes after the commit, so query the store now. If it does not reply, do not wait for it again.
         foreach (var handle in disposed)
@@ -131,49 +165,46 @@ internal sealed class TransactionLocks : IEnlistmentNotification
             if (!handle.TryConfirm())
                 break;
         }
-        if (all.Select(handle => handle.FindFailure()).FirstOrDefault(failure => failure is not null) is { } error)
-            enlistment.ForceRollback(error);
-        else
-            enlistment.Done();
+        return all.Select(handle => handle.FindFailure()).FirstOrDefault(failure => failure is not null);
     }
 
-    void IEnlistmentNotification.Commit(Enlistment enlistment) => enlistment.Done();
-
-    void IEnlistmentNotification.Rollback(Enlistment enlistment) => enlistment.Done();
-
-    void IEnlistmentNotification.InDoubt(Enlistment enlistment) => enlistment.Done();
-
-    private void Enlist(Transaction transaction)
+    /// <summary>Polls for an end of the transaction that no event reports, until <see cref="End"/> is called.</summary>
+    public void PollUntil(Func<bool> isOver, Action end)
     {
-        try
+        using var _ = ExecutionContext.SuppressFlow(); // the timer's thread must not count as working under the caller's locks
+        lock (StateLock)
         {
-            // Enlist for the phase before the database prepares. Npgsql is a volatile participant too, so an ordinary
-            // enlistment would make it use PREPARE TRANSACTION, which PostgreSQL refuses by default.
-            transaction.EnlistVolatile(this, EnlistmentOptions.EnlistDuringPrepareRequired);
-            // Release in this event, which follows the Commit of all participants, and not in pawl's own Commit.
-            transaction.TransactionCompleted += (_, _) => End(transaction);
+            if (!Ended.IsCompleted)
+                poll ??= new(Poll, null, PollInterval, PollInterval);
         }
-        catch (Exception error) when (error is TransactionException or InvalidOperationException)
+
+        void Poll(object? state)
         {
-            End(transaction); // it has ended, or takes no more work because it is committing
+            if (isOver())
+                end();
         }
     }
 
-    private void End(Transaction transaction)
+    /// <summary>Releases the kept locks, and waits for the releases. Later calls do nothing.</summary>
+    public void End()
     {
         LockHandle[] releasing;
         lock (StateLock)
         {
-            ended.SetResult();
+            ended.TrySetResult();
+            poll?.Dispose();
+            flow?.End();
             foreach (var handle in inUse.Keys)
                 handle.Detach(this);
             releasing = [.. kept];
+            if (releasing is not [])
+                keeping = Array.FindAll(keeping, other => other != this);
             inUse.Clear();
             kept.Clear();
             keptByName.Clear();
             spareOwners.Clear();
+            watched.Clear();
         }
-        Open.TryRemove(transaction, out _);
         LockHandle.ReleaseKept(releasing);
     }
 
@@ -186,8 +217,12 @@ internal sealed class TransactionLocks : IEnlistmentNotification
             var canShare = spareOwners.TryGetValue(handle.Provider, out var spare) && request.ProtectsTransaction
                 && spare.Request.Label == request.Label && !inUse.ContainsValue(spare.OwnerUnlessReleased);
             firstAcquires.Add(handle);
+            if (flow is not null)
+                unused.Add(handle);
             return new(canShare ? spare!.OwnerUnlessReleased : null, null, (interrupts[handle] = new()).Token);
         }
+        if (flow is not null && !handle.Entered.Contains(this))
+            handle.Entered = [.. handle.Entered, this];
         var owner = found[0].OwnerUnlessReleased;
         if (found.Any(other => other.OwnerUnlessReleased != owner))
         {
