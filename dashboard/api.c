@@ -1,8 +1,6 @@
-/* Serves all requests from two shared caches: the lock list and the doctor's report. The request
- * that finds a cache expired reloads it. Nothing else reads the store. */
+/* Builds the JSON replies and the metrics from the caches. */
 #include "api.h"
 
-#include <locale.h>
 #include <pthread.h>
 #include <stdbool.h>
 #include <stdint.h>
@@ -11,57 +9,20 @@
 #include <string.h>
 #include <sys/param.h>
 #include <time.h>
-#include <wchar.h>
-#include <wctype.h>
 
 #include <pawl.h>
 #include <pawl_admin.h>
 
+#include "cache.h"
 #include "command.h"
 #include "common/lock_info.h"
 #include "common/options.h"
-#include "output/message.h"
 #include "output/printable.h"
-#include "src/util/utf8.h"
-#include "support/log.h"
+#include "search.h"
 
-/* The longest time for which a failed scan is cached. It is shorter than the two minutes after
- * which an alert fires, so that a brief outage of a store with slow scans raises none. */
-#define FAILURE_TTL_MAX_MS 60000
 #define CHECKS_WAIT_S 1
-/* The pause between two scans of the store is at least this many times as long as a scan (see
- * update_pause()). While scans take a steady time, they use less than 5 % of the store's time. */
-#define PAUSE_FACTOR 20
-/* The pause between scans depends on the shorter of the last two. After the very first scan, this
- * value stands in for the missing one, and so limits the first pause to 15 s. */
-#define ASSUMED_SCAN_MS 750
 #define PAGE_DEFAULT 100
 #define PAGE_MAX 10000
-
-enum urgency { URGENCY_MIN_HOLD, URGENCY_LEADER, URGENCY_HELD, URGENCY_WAITERS, URGENCY_PROBLEM };
-
-/* One row of the lock list: a lock, and its least healthy holder, which is shown for it. */
-struct row {
-    const struct pawl_lock_info *lock;
-    const struct pawl_owner_info *holder;
-    enum verdict verdict;
-    enum urgency urgency;
-};
-
-struct cache {
-    int (*load)(struct cache *cache);
-    int64_t ttl_ms;
-    pthread_mutex_t mutex; /* guards the members below */
-    int64_t loaded_ms, expires_ms, duration_ms;
-    int64_t good_duration_ms; /* duration of the last successful scan; 0 before the first */
-    int64_t pause_ms;
-    int result;
-    char detail[512];
-    bool is_denied; /* the last load lacked a permission, and that has been logged */
-    struct pawl_lock_list *list;
-    struct row *rows; /* one row for each lock in `list`, the most urgent first */
-    struct pawl_report *report;
-};
 
 struct totals {
     json_int_t locks, holders, waiters, longest_hold_ms, longest_wait_ms;
@@ -72,145 +33,14 @@ static const char *const severity_names[] = { "ok", "info", "skipped", "warn", "
 static const char *const traces_names[] = { "unknown", "found", "none" };
 
 static const struct settings *config;
-static struct pawl_client *client;
 static char redacted_url[1024];
 static const char *prefix;
-static locale_t unicode; /* the rules of upper and lower case */
-/* The store checks of /metrics. Guarded by the mutex of locks_cache. */
+/* The store checks of /metrics. Used only while CACHE_LOCKS is open. */
 static struct {
     pthread_t thread;
     bool has_thread; /* `thread` has been started, and not yet joined */
     char *text;      /* the result of the last thread */
 } checks;
-
-/* ==== Caches ==== */
-
-static int64_t now_ms(void)
-{
-    struct timespec now;
-
-    (void)clock_gettime(CLOCK_BOOTTIME, &now);
-    return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
-}
-
-static enum urgency urgency_of(const struct row *row)
-{
-    if (row->verdict > VERDICT_FOREIGN)
-        return URGENCY_PROBLEM;
-    if (is_healthy_leader(row->lock, row->holder))
-        return URGENCY_LEADER;
-    if (row->lock->n_waiters > 0)
-        return URGENCY_WAITERS;
-    return row->verdict == VERDICT_MIN_HOLD ? URGENCY_MIN_HOLD : URGENCY_HELD;
-}
-
-/* The most urgent locks come first, and among those the oldest. */
-static int compare_rows(const void *a, const void *b)
-{
-    const struct row *x = a, *y = b;
-
-    if (x->urgency != y->urgency)
-        return (int)y->urgency - (int)x->urgency;
-    if (x->urgency == URGENCY_PROBLEM && x->verdict != y->verdict)
-        return (int)y->verdict - (int)x->verdict;
-    if (x->holder->held_ms != y->holder->held_ms)
-        return x->holder->held_ms < y->holder->held_ms ? 1 : -1;
-    return info_compare_names(&x->lock, &y->lock);
-}
-
-/* Logs a missing permission once, until it has been granted. @detail is NULL if none is missing. */
-static void log_denial(struct cache *cache, const char *task, const char *detail)
-{
-    if (detail != NULL && !cache->is_denied)
-        log_line(LOG_WARN, "no permission to %s: %s%s", task, detail,
-                 acl_may_help(detail) ? "; pawl acl --operator prints the required ACL rule" : "");
-    cache->is_denied = detail != NULL;
-}
-
-static int load_locks(struct cache *cache)
-{
-    int rc = pawl_list(client, config->pattern, PAWL_LIST_TRACES, config->max_keys, &cache->list);
-
-    /* Protected mode refuses every remote client, whichever permissions its user has. */
-    if (rc == PAWL_ENOPERM && strstr(pawl_error_detail(), "protected mode") != NULL)
-        rc = PAWL_ECONNECT;
-    log_denial(cache, "list the locks", rc == PAWL_ENOPERM ? pawl_error_detail() : NULL);
-    if (rc < 0)
-        return rc;
-    cache->rows = calloc(cache->list->n_locks + 1, sizeof *cache->rows);
-    if (cache->rows == NULL)
-        return PAWL_ENOMEM;
-    for (size_t i = 0; i < cache->list->n_locks; i++) {
-        const struct pawl_lock_info *lock = cache->list->locks[i];
-        const struct pawl_owner_info *holder = info_worst_holder(lock);
-
-        cache->rows[i] = (struct row){ lock, holder, .verdict = holder_verdict(lock, holder) };
-        cache->rows[i].urgency = urgency_of(&cache->rows[i]);
-    }
-    qsort(cache->rows, cache->list->n_locks, sizeof *cache->rows, compare_rows);
-    return 0;
-}
-
-static int load_report(struct cache *cache)
-{
-    int rc = pawl_diagnose(client, PAWL_DIAGNOSE_READ_ONLY, &cache->report);
-    const char *denial = rc == PAWL_ENOPERM ? pawl_error_detail() : NULL;
-
-    for (size_t i = 0; rc == PAWL_OK && i < cache->report->n_findings; i++)
-        if (strcmp(cache->report->findings[i]->id, "permission") == 0)
-            denial = cache->report->findings[i]->message;
-    log_denial(cache, "run all store checks", denial);
-    return rc;
-}
-
-static struct cache locks_cache = { .load = load_locks, .mutex = PTHREAD_MUTEX_INITIALIZER };
-static struct cache report_cache = { .load = load_report, .mutex = PTHREAD_MUTEX_INITIALIZER };
-
-static void cache_clear(struct cache *cache)
-{
-    pawl_lock_list_free(cache->list);
-    pawl_report_free(cache->report);
-    free(cache->rows);
-    cache->list = NULL;
-    cache->rows = NULL;
-    cache->report = NULL;
-}
-
-/* Sets the pause before the next scan, in proportion to the shorter of the last two scans. If only
- * the last one counted, a single stall of the store would freeze the page for minutes, just when an
- * operator needs it. */
-static void update_pause(struct cache *cache)
-{
-    int64_t previous_ms = cache->good_duration_ms > 0 ? cache->good_duration_ms : ASSUMED_SCAN_MS;
-
-    cache->pause_ms = PAUSE_FACTOR * MIN(cache->duration_ms, previous_ms);
-    cache->good_duration_ms = MAX(cache->duration_ms, 1);
-}
-
-/* Reloads the cache from the store if it has expired. Errors are cached too, so that many viewers
- * do not multiply the load on a failing store. */
-static void cache_refresh(struct cache *cache)
-{
-    int64_t start_ms = now_ms();
-
-    if (start_ms < cache->expires_ms)
-        return;
-    cache_clear(cache);
-    cache->result = cache->load(cache);
-    cache->loaded_ms = now_ms();
-    cache->duration_ms = cache->loaded_ms - start_ms;
-    if (cache->result == PAWL_OK) {
-        /* The checks are slow when a server hangs, not because they load the store. A longer pause
-         * would then delay an alert, or keep it active after the store has recovered. */
-        if (cache == &locks_cache)
-            update_pause(cache);
-        cache->expires_ms = cache->loaded_ms + MAX(cache->ttl_ms, cache->pause_ms);
-    } else {
-        cache->expires_ms =
-            cache->loaded_ms + MAX(config->interval_ms, MIN(cache->pause_ms, FAILURE_TTL_MAX_MS));
-        (void)snprintf(cache->detail, sizeof cache->detail, "%s", pawl_error_detail());
-    }
-}
 
 /* ==== Building JSON. If memory runs out, the result is NULL and the reply is HTTP 500. ==== */
 
@@ -231,12 +61,13 @@ static json_t *text_json(const char *text)
 
 static json_t *holder_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *h)
 {
-    return json_pack("{so so sI ss sI sI sI sI sI so}", "owner", text_json(h->owner), "host",
+    return json_pack("{so so sI ss sb sI sI sI sI sI so so}", "owner", text_json(h->owner), "host",
                      text_json(h->host), "pid", (json_int_t)h->pid, "state",
-                     verdict_name(holder_verdict(lock, h)), "count", (json_int_t)h->count, "token",
-                     (json_int_t)h->token, "held_ms", (json_int_t)h->held_ms, "remaining_ms",
-                     (json_int_t)h->remaining_ms, "lease_ms", (json_int_t)h->lease_ms,
-                     "break_command", command_json(lock, h));
+                     verdict_name(holder_verdict(lock, h)), "revoked", h->revoked, "count",
+                     (json_int_t)h->count, "token", (json_int_t)h->token, "held_ms",
+                     (json_int_t)h->held_ms, "remaining_ms", (json_int_t)h->remaining_ms,
+                     "lease_ms", (json_int_t)h->lease_ms, "break_command", command_json(lock, h),
+                     "break_now_command", command_now_json(lock, h));
 }
 
 static json_t *waiter_json(const struct pawl_owner_info *w)
@@ -246,11 +77,13 @@ static json_t *waiter_json(const struct pawl_owner_info *w)
                      (json_int_t)w->waiting_ms);
 }
 
-static json_t *lock_json(const struct row *row, const char *name)
+static json_t *lock_json(const struct row *row)
 {
     const struct pawl_lock_info *lock = row->lock;
     json_t *holders = json_array(), *waiters = json_array();
+    char name[NAME_TEXT_SIZE];
 
+    (void)printable(lock->name, lock->name_len, name, sizeof name);
     for (size_t i = 0; i < lock->holders_len; i++)
         holders = append_or_free(holders, holder_json(lock, lock->holders[i]));
     for (size_t i = 0; i < lock->waiters_len; i++)
@@ -334,97 +167,86 @@ static long query_count(struct http_request *request, const char *name, long fal
     return count;
 }
 
-/* Writes @text as the page shows it, in upper case, so that a search ignores case in any script. */
-static const wchar_t *search_form(const char *text, wchar_t ret_form[NAME_TEXT_SIZE])
-{
-    char shown[NAME_TEXT_SIZE];
-    const char *next = printable_message(text, shown, sizeof shown), *end = next + strlen(next);
-    wchar_t *out = ret_form;
-
-    for (uint32_t point; next < end; *out++ = (wchar_t)towupper_l(point, unicode))
-        next += pawli_utf8_read(next, (size_t)(end - next), &point);
-    *out = L'\0';
-    return ret_form;
-}
-
-static bool contains(const char *text, const wchar_t *search)
-{
-    wchar_t form[NAME_TEXT_SIZE];
-
-    return wcsstr(search_form(text, form), search) != NULL;
-}
-
-/* @name is the lock's name as the API sends it, with each backslash doubled. */
-static bool matches_search(const struct pawl_lock_info *lock, const char *name,
-                           const wchar_t *search)
-{
-    if (search[0] == L'\0' || contains(lock->name, search) || contains(name, search))
-        return true;
-    for (size_t i = 0; i < lock->holders_len; i++)
-        if (contains(lock->holders[i]->owner, search) || contains(lock->holders[i]->host, search))
-            return true;
-    return false;
-}
-
-/* A missing folder is an error only on the page. It does not make locks fail, because the first
- * lock creates the folder, so the metrics count the store as up. */
-static void reply_missing_folder(struct http_request *request)
+static void reply_unavailable(struct http_request *request, int result, const char *message,
+                              const char *detail)
 {
     http_reply_json(request, 503,
-                    json_pack("{si ss ss ss so}", "status", 503, "code", "PAWL_EADDRESS", "message",
-                              "The lock folder does not exist", "detail", "", "store",
-                              text_json(redacted_url)));
+                    json_pack("{si ss ss so so so}", "status", 503, "code",
+                              pawl_result_name(result), "message", message, "detail",
+                              text_json(detail), "store", text_json(redacted_url), "prefix",
+                              text_json(prefix)));
 }
 
-static void reply_locks(struct http_request *request, const struct cache *cache)
+/* Returns how each row matches the request's filters, as an allocated array, or NULL. */
+static enum match *match_rows(struct http_request *request, const struct snapshot *snapshot,
+                              bool only_contended)
 {
     const char *query = http_query(request, "q"), *exact = http_query(request, "name");
+    enum match *matches = calloc(snapshot->list->n_locks + 1, sizeof *matches);
+    char name[NAME_TEXT_SIZE];
+    struct search search;
+
+    search_prepare(&search, query != NULL ? query : "", snapshot->list);
+    for (size_t i = 0; matches != NULL && i < snapshot->list->n_locks; i++) {
+        const struct pawl_lock_info *lock = snapshot->rows[i].lock;
+
+        if ((only_contended && lock->n_waiters == 0) ||
+            (exact != NULL &&
+             strcmp(printable(lock->name, lock->name_len, name, sizeof name), exact) != 0))
+            matches[i] = MATCH_NONE;
+        else
+            matches[i] = search_match(&search, lock);
+    }
+    return matches;
+}
+
+static void reply_locks(struct http_request *request, const struct snapshot *snapshot)
+{
     long offset = query_count(request, "offset", 0, 1000000000);
     long limit = query_count(request, "limit", PAGE_DEFAULT, PAGE_MAX);
     long contended = query_count(request, "contended", 0, 1);
     json_int_t matched = 0;
-    char name[NAME_TEXT_SIZE];
-    wchar_t search[NAME_TEXT_SIZE];
 
     if (offset < 0 || limit < 0 || contended < 0)
         return;
-    if (cache->list->traces == PAWL_TRACES_NO_FOLDER) {
-        reply_missing_folder(request);
+    /* A missing folder is an error only on the page. It does not make locks fail, because the first
+     * lock creates the folder, so the metrics count the store as up. */
+    if (snapshot->list->traces == PAWL_TRACES_NO_FOLDER) {
+        reply_unavailable(request, PAWL_EADDRESS, "The lock folder does not exist", "");
         return;
     }
-    (void)search_form(query != NULL ? query : "", search);
-    json_t *locks = json_array();
-    for (size_t i = 0; i < cache->list->n_locks; i++) {
-        const struct pawl_lock_info *lock = cache->rows[i].lock;
-
-        (void)printable(lock->name, lock->name_len, name, sizeof name);
-        if ((contended && lock->n_waiters == 0) || (exact != NULL && strcmp(name, exact) != 0) ||
-            !matches_search(lock, name, search))
-            continue;
-        if (matched >= offset && matched < offset + limit)
-            locks = append_or_free(locks, lock_json(&cache->rows[i], name));
-        matched++;
+    enum match *matches = match_rows(request, snapshot, contended != 0);
+    json_t *locks = matches != NULL ? json_array() : NULL;
+    for (enum match best = MATCH_EXACT_NAME; matches != NULL && best < MATCH_NONE; best++) {
+        for (size_t i = 0; i < snapshot->list->n_locks; i++) {
+            if (matches[i] != best)
+                continue;
+            if (matched >= offset && matched < offset + limit)
+                locks = append_or_free(locks, lock_json(&snapshot->rows[i]));
+            matched++;
+        }
     }
-    json_t *reply =
-        json_pack("{so so so ss so sI sb sb sI so sI so}", "store", text_json(redacted_url),
-                  "prefix", text_json(prefix), "pattern", text_json(config->pattern), "traces",
-                  traces_names[cache->list->traces], "break_variables", command_variables_json(),
-                  "age_ms", (json_int_t)(now_ms() - cache->loaded_ms), "truncated",
-                  cache->list->truncated, "may_miss_shards", cache->list->may_miss_shards,
-                  "n_unreadable", (json_int_t)cache->list->n_unreadable, "totals",
-                  totals_json(compute_totals(cache->list)), "matched", matched, "locks", locks);
+    free(matches);
+    json_t *reply = json_pack(
+        "{so so so ss so sI sI sb sb sI so sI so}", "store", text_json(redacted_url), "prefix",
+        text_json(prefix), "pattern", text_json(config->pattern), "traces",
+        traces_names[snapshot->list->traces], "break_variables", command_variables_json(), "age_ms",
+        (json_int_t)snapshot->age_ms, "next_scan_ms", (json_int_t)snapshot->next_ms, "truncated",
+        snapshot->list->truncated, "may_miss_shards", snapshot->list->may_miss_shards,
+        "n_unreadable", (json_int_t)snapshot->list->n_unreadable, "totals",
+        totals_json(compute_totals(snapshot->list)), "matched", matched, "locks", locks);
     http_reply_json(request, 200, reply);
 }
 
-static void reply_doctor(struct http_request *request, const struct cache *cache)
+static void reply_doctor(struct http_request *request, const struct snapshot *snapshot)
 {
     json_t *findings = json_array();
 
-    for (size_t i = 0; i < cache->report->n_findings; i++)
-        findings = append_or_free(findings, finding_json(cache->report->findings[i]));
-    http_reply_json(
-        request, 200,
-        json_pack("{ss so}", "worst", severity_names[cache->report->worst], "findings", findings));
+    for (size_t i = 0; i < snapshot->report->n_findings; i++)
+        findings = append_or_free(findings, finding_json(snapshot->report->findings[i]));
+    http_reply_json(request, 200,
+                    json_pack("{ss sI so}", "worst", severity_names[snapshot->report->worst],
+                              "age_ms", (json_int_t)snapshot->age_ms, "findings", findings));
 }
 
 static void print_gauge(FILE *out, const char *name, double value, const char *help)
@@ -451,26 +273,26 @@ static bool is_first_failure(const struct pawl_report *report, size_t index)
 /* A thread's function. Returns the metric of the failed checks as allocated text, or NULL. */
 static void *format_failed_checks(void *arg)
 {
-    struct cache *cache = arg;
+    const struct snapshot *snapshot;
     char *text = NULL;
     size_t size;
     FILE *out = open_memstream(&text, &size);
 
+    (void)arg;
     if (out == NULL)
         return NULL;
     (void)fputs("# HELP pawl_store_check_failed 1 for each store check that fails.\n"
                 "# TYPE pawl_store_check_failed gauge\n",
                 out);
-    pthread_mutex_lock(&cache->mutex);
-    cache_refresh(cache);
-    if (cache->result == PAWL_OK) {
-        for (size_t i = 0; i < cache->report->n_findings; i++)
-            if (is_first_failure(cache->report, i))
-                print_failed_check(out, cache->report->findings[i]->id);
+    snapshot = cache_open(CACHE_REPORT);
+    if (snapshot->result == PAWL_OK) {
+        for (size_t i = 0; i < snapshot->report->n_findings; i++)
+            if (is_first_failure(snapshot->report, i))
+                print_failed_check(out, snapshot->report->findings[i]->id);
     } else {
-        print_failed_check(out, pawl_result_name(cache->result));
+        print_failed_check(out, pawl_result_name(snapshot->result));
     }
-    pthread_mutex_unlock(&cache->mutex);
+    cache_close(CACHE_REPORT);
     (void)fclose(out);
     return text;
 }
@@ -483,8 +305,7 @@ static void print_failed_checks(FILE *out)
     void *text;
 
     if (!checks.has_thread)
-        checks.has_thread =
-            pthread_create(&checks.thread, NULL, format_failed_checks, &report_cache) == 0;
+        checks.has_thread = pthread_create(&checks.thread, NULL, format_failed_checks, NULL) == 0;
     (void)clock_gettime(CLOCK_REALTIME, &deadline);
     deadline.tv_sec += CHECKS_WAIT_S;
     if (checks.has_thread && pthread_timedjoin_np(checks.thread, &text, &deadline) == 0) {
@@ -498,24 +319,24 @@ static void print_failed_checks(FILE *out)
 
 /* Replies with the totals as Prometheus metrics. Lock names are never used as labels, because that
  * would create an unlimited number of time series. */
-static void reply_metrics(struct http_request *request, const struct cache *cache)
+static void reply_metrics(struct http_request *request, const struct snapshot *snapshot)
 {
-    bool is_up = cache->result == PAWL_OK || cache->result == PAWL_ENOPERM;
+    bool is_up = snapshot->result == PAWL_OK || snapshot->result == PAWL_ENOPERM;
     char text[4096];
     FILE *out = fmemopen(text, sizeof text, "w");
 
     if (out == NULL)
         return;
-    print_gauge(out, "up", is_up, "1 if the last scan succeeded, or only lacked a permission.");
-    print_gauge(out, "scan_denied", cache->result == PAWL_ENOPERM,
+    print_gauge(out, "up", is_up, "1 if the store replies, even if it denies the scan.");
+    print_gauge(out, "scan_denied", snapshot->result == PAWL_ENOPERM,
                 "1 if the last scan lacked a permission.");
-    print_gauge(out, "scan_seconds", (double)cache->duration_ms / 1000, "Duration of the scan.");
-    if (cache->result == PAWL_OK) {
-        struct totals t = compute_totals(cache->list);
+    print_gauge(out, "scan_seconds", (double)snapshot->duration_ms / 1000, "Duration of the scan.");
+    if (snapshot->result == PAWL_OK) {
+        struct totals t = compute_totals(snapshot->list);
 
-        print_gauge(out, "scan_truncated", cache->list->truncated,
+        print_gauge(out, "scan_truncated", snapshot->list->truncated,
                     "1 if max-keys was reached, or a proxy may hide shards.");
-        print_gauge(out, "unreadable_locks", (double)cache->list->n_unreadable,
+        print_gauge(out, "unreadable_locks", (double)snapshot->list->n_unreadable,
                     "Locks in an unknown format version.");
         print_gauge(out, "locks", (double)t.locks, "Held locks.");
         print_gauge(out, "holders", (double)t.holders, "Holders, without minimum holds.");
@@ -530,55 +351,42 @@ static void reply_metrics(struct http_request *request, const struct cache *cach
         http_reply(request, 200, "text/plain; version=0.0.4; charset=utf-8", text, strlen(text));
 }
 
-static void reply_store_error(struct http_request *request, const struct cache *cache)
+static void reply_store_error(struct http_request *request, const struct snapshot *snapshot)
 {
-    json_t *problem =
-        json_pack("{si ss ss so so}", "status", 503, "code", pawl_result_name(cache->result),
-                  "message", pawl_strerror(cache->result), "detail", text_json(cache->detail),
-                  "store", text_json(redacted_url));
-
-    http_reply_json(request, 503, problem);
+    reply_unavailable(request, snapshot->result, pawl_strerror(snapshot->result), snapshot->detail);
 }
 
-typedef void reply_fn(struct http_request *request, const struct cache *cache);
+typedef void reply_fn(struct http_request *request, const struct snapshot *snapshot);
 
-static void serve_from_cache(struct http_request *request, struct cache *cache, reply_fn *ok,
+static void serve_from_cache(struct http_request *request, enum cache_kind kind, reply_fn *ok,
                              reply_fn *failed)
 {
-    pthread_mutex_lock(&cache->mutex);
-    cache_refresh(cache);
-    (cache->result == PAWL_OK ? ok : failed)(request, cache);
-    pthread_mutex_unlock(&cache->mutex);
+    const struct snapshot *snapshot = cache_open(kind);
+
+    (snapshot->result == PAWL_OK ? ok : failed)(request, snapshot);
+    cache_close(kind);
 }
 
 void api_handle(struct http_request *request)
 {
     if (strcmp(request->path, "/api/locks") == 0)
-        serve_from_cache(request, &locks_cache, reply_locks, reply_store_error);
+        serve_from_cache(request, CACHE_LOCKS, reply_locks, reply_store_error);
     else if (strcmp(request->path, "/api/doctor") == 0)
-        serve_from_cache(request, &report_cache, reply_doctor, reply_store_error);
+        serve_from_cache(request, CACHE_REPORT, reply_doctor, reply_store_error);
     else if (strcmp(request->path, "/metrics") == 0)
-        serve_from_cache(request, &locks_cache, reply_metrics, reply_metrics);
+        serve_from_cache(request, CACHE_LOCKS, reply_metrics, reply_metrics);
     else
         reply_problem(request, 404, "Expected /, /api/locks, /api/doctor or /metrics");
 }
 
 int api_open(const struct settings *settings)
 {
-    struct pawl_client_options client_options = common_options.client;
-
     config = settings;
-    locks_cache.ttl_ms = settings->interval_ms;
-    report_cache.ttl_ms = MAX(settings->check_interval_ms, settings->interval_ms);
     (void)pawl_url_redact(common_options.url, 0, redacted_url, sizeof redacted_url);
     prefix = prefix_in_effect();
     command_init();
-    unicode = newlocale(LC_CTYPE_MASK, "C.UTF-8", (locale_t)0);
-    if (unicode == (locale_t)0) /* before glibc 2.35, that locale may not be installed */
-        unicode = duplocale(LC_GLOBAL_LOCALE);
-    client_options.flags = common_options.insecure ? PAWL_TLS_INSECURE : 0u;
-    log_attach(&client_options);
-    return pawl_client_open(common_options.url, &client_options, &client);
+    search_init(prefix);
+    return caches_init(settings);
 }
 
 void api_close(void)
@@ -588,8 +396,6 @@ void api_close(void)
     if (checks.has_thread && pthread_join(checks.thread, &text) == 0)
         free(text);
     free(checks.text);
-    cache_clear(&locks_cache);
-    cache_clear(&report_cache);
-    freelocale(unicode);
-    pawl_client_close(client);
+    search_destroy();
+    caches_destroy();
 }

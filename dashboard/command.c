@@ -170,16 +170,27 @@ void command_init(void)
     }
 }
 
-json_t *command_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *holder)
+static json_t *command_with_flags(const struct pawl_lock_info *lock,
+                                  const struct pawl_owner_info *holder, const char *flags)
 {
     char words[BREAK_WORDS_SIZE], quoted[SHELL_WORD_SIZE(PAWL_NAME_MAX)];
 
     /* An argument ends at a NUL, so the command would break the lock with the shorter name. */
     if (strlen(lock->name) != lock->name_len)
         return json_string("");
-    return json_sprintf("%s %s%s%s%s%s", parts.before, break_words(lock, holder, words),
+    return json_sprintf("%s %s%s%s%s%s%s", parts.before, break_words(lock, holder, words), flags,
                         parts.options, name_separator(lock->name), shell_word(lock->name, quoted),
                         parts.after);
+}
+
+json_t *command_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *holder)
+{
+    return command_with_flags(lock, holder, "");
+}
+
+json_t *command_now_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *holder)
+{
+    return holder->revoked ? command_with_flags(lock, holder, " --now") : json_string("");
 }
 
 json_t *command_variables_json(void)

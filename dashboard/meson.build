@@ -5,12 +5,13 @@ dashboard_catalog = custom_target(
 
 dashboard_static = custom_target('dashboard_static',
   input: ['static/index.html', 'static/style.css', 'static/app.js', 'static/i18n.js',
-    dashboard_catalog],
+    'static/advice.js', 'static/dom.js', 'static/health.js', dashboard_catalog],
   output: 'static_files.c',
   command: embed_files)
 
 programs += executable('pawl-dashboard',
-  'api.c', 'command.c', 'main.c', 'settings.c', dashboard_static, cli_shared_sources, cli_texts, commit_c,
+  'api.c', 'cache.c', 'command.c', 'main.c', 'search.c', 'settings.c',
+  dashboard_static, cli_shared_sources, cli_texts, commit_c,
   include_directories: include_directories('../cli'),
   build_rpath: programs_rpath,
   install_rpath: installed_rpath,

@@ -1,63 +1,18 @@
 // The dashboard page: polls the JSON API and shows the locks and the store's health.
-// Lock names and labels are untrusted. They reach the page only as text nodes, never as HTML.
+import { breakAdvice } from "./advice.js";
+import { $, badge, duration, el, empty, keepFocus, ownerCell, patch, startAging } from "./dom.js";
+import { showDoctor, showDoctorAge } from "./health.js";
 import { chinese, t } from "./i18n.js";
 
-const PAGE_SIZE = 25, POLL_MS = 1000, TOP_FINDINGS = 4;
-// The list is stale when the dashboard has not replied for STALE_MS. A request outlasts the store's
-// own timeouts, so that the reply can name the cause.
+const PAGE_SIZE = 25, POLL_MS = 1000;
+// The list is stale when its scan is older than STALE_MS. A request outlasts the store's own
+// timeouts, so that the reply can name the cause.
 const STALE_MS = 5000, TIMEOUT_MS = { locks: 15000, doctor: 60000 };
-const SEVERITIES = ["fail", "warn", "info", "ok", "skipped"];
-const $ = id => document.getElementById(id);
 let offset = 0;
-let shown = null; // the reply that the list shows, with the time of its arrival
-let visibleSince = 0; // a hidden tab sends no requests, so it cannot miss a reply
+let shown = null; // the reply that the list shows, with a function for its age
+let visibleSince = -Infinity; // a hidden tab sends no requests, so it cannot miss a reply
 let shownName = null; // the lock whose details are open
 
-/** Creates an element from "tag.class.class". */
-function el(selector, ...children) {
-  const [tag, ...classes] = selector.split(".");
-  const node = document.createElement(tag);
-  node.classList.add(...classes);
-  node.append(...children);
-  return node;
-}
-
-/**
- * Updates the content of `parent` to match `children`. Only the nodes that differ are replaced, so
- * that selected text survives a refresh.
- */
-function patch(parent, ...children) {
-  children.forEach((content, i) => {
-    const child = content instanceof Node ? content : new Text(content);
-    const old = parent.childNodes[i];
-    if (!old) parent.append(child);
-    else if (old.cloneNode().isEqualNode(child.cloneNode())) patch(old, ...child.childNodes);
-    else old.replaceWith(child);
-  });
-  while (parent.childNodes.length > children.length) parent.lastChild.remove();
-}
-
-/**
- * Runs `update`, and keeps the focus on the same link or control, even if its row has moved. If that
- * has disappeared, its section gets the focus.
- */
-function keepFocus(update) {
-  const focused = document.activeElement, section = focused.closest("section, dl");
-  update();
-  if (focused.isConnected) return;
-  const twin = [...section.querySelectorAll(focused.tagName)].find(node => node.href === focused.href);
-  (twin ?? section).focus({ preventScroll: true });
-}
-
-function duration(ms) {
-  const s = Math.floor(ms / 1000), m = Math.floor(s / 60);
-  if (ms < 0) return "–";
-  if (s < 60) return t("%ss", (ms / 1000).toFixed(1));
-  return m < 60 ? t("%sm %ss", m, s % 60) : t("%sh %sm", Math.floor(m / 60), m % 60);
-}
-
-const badge = (kind, text = t(kind)) => el(`span.badge.${kind}`, text);
-const empty = text => el("p.empty", t(text));
 const link = (text, query) =>
   Object.assign(el("a", text), { href: `#${new URLSearchParams(query)}` });
 const selectedName = () => new URLSearchParams(location.hash.slice(1)).get("lock");
@@ -76,14 +31,6 @@ function table(headings, rows) {
     el("tbody", ...rows.map(cells => el("tr", ...cells.map(cell => el("td", cell))))));
 }
 
-function ownerCell({ owner, host, pid }, others = 0) {
-  const [, id, label] = owner.match(/^([0-9a-f]{8})[0-9a-f]{24}(?::(.*))?$/) ?? [];
-  const cell = el("span.owner", el("bdi", label || id || owner || "–"), " ",
-    el("small", host && `${host} · ${pid}`), " ",
-    others > 0 ? badge("more", `+${others}`) : "");
-  return Object.assign(cell, { title: owner });
-}
-
 function leaseCell({ remaining_ms, lease_ms, state }) {
   if (remaining_ms < 0) return "∞";
   const bar = lease_ms > 0 &&
@@ -100,7 +47,7 @@ const worstHolder = lock => lock.holders.find(h => h.state === lock.state) ?? lo
 function lockRow(lock) {
   const holder = worstHolder(lock);
   return [
-    el(lock.name === selectedName() ? "code.selected" : "code", link(lockName(lock.name), { lock: lock.name })),
+    el(lock.name === selectedName() ? "code.name.selected" : "code.name", link(lockName(lock.name), { lock: lock.name })),
     badge(lock.state), modeBadge(lock), ownerCell(holder, lock.n_holders - 1), holder.count,
     duration(holder.held_ms), leaseCell(holder),
     lock.n_waiters ? badge("warn", lock.n_waiters) : el("small", "–"),
@@ -111,25 +58,37 @@ function lockRow(lock) {
 const isInDoubt = ({ totals, traces, pattern, truncated, n_unreadable }) =>
   totals.locks === 0 && (traces !== "found" || pattern !== "*" || truncated || n_unreadable > 0);
 
-/** Shows the age of the list. A timer calls this too, because a request may never get a reply. */
+const isStale = list => list.has_failed || list.ageMs() > STALE_MS;
+
+/**
+ * Shows the age of the list. A timer calls this too, because a request may never get a reply. An old
+ * list is no fault while replies arrive: the dashboard then pauses between the scans of a large store.
+ */
 function showAge() {
   if (!shown) return;
-  const silence = Date.now() - shown.received, age = duration(shown.age_ms + silence);
-  const isStale = shown.has_failed || silence > STALE_MS;
-  $("main").classList.toggle("stale", isStale);
-  $("stale").hidden = !isStale || document.hidden || Date.now() - visibleSince <= STALE_MS;
-  patch($("status"), isStale ? badge("fail", t("Stale: updated %s ago", age))
+  const silence = shown.ageMs() - shown.age_ms, age = duration(shown.ageMs());
+  // The next scan of such a store can delay a reply, so only a failed request is a fault there.
+  const isSilent = shown.has_failed || (silence > STALE_MS && shown.age_ms <= STALE_MS);
+  $("main").classList.toggle("stale", isStale(shown));
+  $("stale").hidden = !isSilent || document.hidden || performance.now() - visibleSince <= STALE_MS;
+  patch($("status"), isSilent ? badge("fail", t("Stale: updated %s ago", age))
+    : isStale(shown) ? badge("warn", t("Stale: updated %s ago, next scan in %s", age,
+      duration(Math.max(0, shown.next_scan_ms - silence))))
     : isInDoubt(shown) ? badge("warn", t("No locks found %s ago", age))
     : badge("ok", t("Updated %s ago", age)));
+  if (shown.totals.locks === 0) patch($("locks"), emptyScan(shown));
 }
+
+const settingValue = value => value ? el("code", value) : t("(none)");
 
 /** Describes a scan that has found no lock. */
 function emptyScan(list) {
   const { store, prefix, pattern, traces } = list;
   const where = Object.entries({ "Store": store, "Prefix": prefix, "Pattern": pattern })
-    .map(([name, value]) => el("li", t(name), " ", value ? el("code", value) : t("(none)")));
+    .map(([name, value]) => el("li", t(name), " ", settingValue(value)));
   return el("div.empty",
-    el("h2", t(isInDoubt(list) ? "No locks were found here." : "No locks are held right now.")),
+    el("h2", t(isInDoubt(list) ? "No locks were found here."
+      : isStale(list) ? "No locks were held at the last scan." : "No locks are held right now.")),
     el("ul", ...where),
     el(traces === "none" ? "p.warn" : "p", t({
       found: "pawl has used this store with this prefix before.",
@@ -151,7 +110,8 @@ function showList(list) {
   const headings =
     ["Name", "State", "Mode", "Holder", "Holds", "Age", "Remaining lease", "Queued in store"];
   patch($("locks"), matched ? table(headings, locks.map(lockRow))
-    : totals.locks ? empty("No locks match.") : emptyScan(list));
+    : !totals.locks ? emptyScan(list)
+    : empty(truncated ? "No scanned lock matches. To look up any lock, run pawl show with its name." : "No locks match."));
   $("range").textContent =
     matched ? t("%s–%s of %s", offset + 1, offset + locks.length, matched) : "";
   // A button that is really disabled would lose the focus.
@@ -162,25 +122,6 @@ function showList(list) {
     ? "The list may be incomplete: the shards behind the proxy cannot all be scanned."
     : "The list is incomplete: the scan stopped at its limit of keys.");
   $("unreadable").hidden = !n_unreadable;
-}
-
-/** Lists the commands that break a lock, one for each holder. Holders without a token share one. */
-function breakAdvice({ holders }, variables) {
-  const commands = (field, advice, ...notes) => {
-    const distinct = [...new Map(holders.map(h => [h[field], h]))].filter(([command]) => command);
-    const items = distinct.map(([command, holder]) =>
-      el("li", distinct.length > 1 ? ownerCell(holder) : "", el("code", command)));
-    return items.length ? [el(`div.command.${field}`, el("p", t(advice)), ...notes, el("ul", ...items))] : [];
-  };
-  const setup = variables.includes("PAWL_URL")
-    ? "First export %s with the dashboard's values. PAWL_URL is the store's address with its password."
-    : "First export %s with the dashboard's values.";
-  return [
-    ...commands("break_command",
-      "If a holder is stuck and you cannot stop its process, run this on the dashboard's machine:",
-      variables.length ? el("p.setup.warn", t(setup, variables.join(", "))) : ""),
-    ...commands("break_code", "To break the lock from your application, call:"),
-  ];
 }
 
 function showDetail(name, { locks: [lock], break_variables }) {
@@ -198,23 +139,6 @@ function showDetail(name, { locks: [lock], break_variables }) {
     ...breakAdvice(lock, break_variables),
     lock.n_waiters ? table(["Wait queue", "Mode", "Waiting"], waiters) : empty("Nobody is waiting."),
     ...omitted(lock.n_waiters - waiters.length));
-}
-
-function showDoctor({ findings = [], message }) {
-  // The API's `worst` ranks "skipped" above "ok", but a healthy store can have skipped checks.
-  const worst = SEVERITIES.find(level => findings.some(f => f.severity === level)) ?? "skipped";
-  const manyServers = new Set(findings.map(f => f.server).filter(Boolean)).size > 1;
-  const items = SEVERITIES.flatMap(severity => findings.filter(f => f.severity === severity))
-    .map(f => el("div.finding", badge(f.severity), el("div", t(f.format, ...f.args),
-      el("small", manyServers ? f.server : ""), el("small", f.fix && t("Fix: %s", t(f.fix))))));
-  const problems = findings.filter(f => ["fail", "warn"].includes(f.severity)).length;
-  const rest = items.splice(Math.max(problems, TOP_FINDINGS));
-  const details = el("details", el("summary", t("Other checks (%s)", rest.length)), ...rest);
-  details.open = $("doctor").querySelector("details")?.open;
-  details.hidden = rest.length === 0;
-  patch($("health"), problems ? badge(worst, `${t("Store health")}: ${t(worst)}`) : "");
-  patch($("doctor"), el("header", el("h2", t("Store health")), badge(worst)), ...items,
-    message ? empty(message) : details);
 }
 
 /** The library's details exist only in English. */
@@ -299,7 +223,7 @@ async function refresh() {
   const id = ++latestRefresh, name = selectedName();
   const query = { q: $("search").value, contended: Number($("contended").checked) };
   const [list, detail] = await Promise.all([
-    get("locks", { ...query, offset, limit: PAGE_SIZE }).then(reply => ({ ...reply, received: Date.now() })),
+    get("locks", { ...query, offset, limit: PAGE_SIZE }).then(reply => ({ ...reply, ageMs: startAging(reply.age_ms) })),
     name && get("locks", { name })]);
   if (id !== latestRefresh) return;
   // Without a reply from the dashboard, the old list is the best that is known.
@@ -309,14 +233,15 @@ async function refresh() {
     return showAge();
   }
   $("store").textContent = list.store ?? "";
+  patch($("prefix"), ...list.store ? [t("Prefix"), " ", settingValue(list.prefix)] : []);
   $("login").hidden = ![401, 403].includes(list.status);
   $("problem").hidden = !list.message || (list.status === 401 && !sessionStorage.token);
   $("main").hidden = Boolean(list.message);
   shown = list.message ? null : list;
   if (list.message) return showProblem(list);
   if (offset > 0 && offset >= list.matched) return goTo(list.matched - PAGE_SIZE);
-  showAge();
   keepFocus(() => showList(list));
+  showAge();
   selectLock(name, detail);
 }
 
@@ -333,8 +258,15 @@ async function poll(update) {
   }
 }
 
-function linkLanguage() {
-  $("language").href = `?lang=${chinese ? "en" : "zh"}${location.hash}`;
+/** Keeps the filters in the page's address, so that a reload or the other language has them too. */
+function updateAddress() {
+  const url = new URL(location.href);
+  for (const [name, value] of [["q", $("search").value], ["contended", $("contended").checked && "1"]])
+    if (value) url.searchParams.set(name, value);
+    else url.searchParams.delete(name);
+  history.replaceState(null, "", url);
+  url.searchParams.set("lang", chinese ? "en" : "zh");
+  $("language").href = url;
 }
 
 document.documentElement.lang = chinese ? "zh-CN" : "en";
@@ -342,8 +274,13 @@ document.title = `pawl · ${t("Lock dashboard")}`;
 for (const node of document.querySelectorAll("[data-t]")) node.textContent = t(node.textContent);
 $("language").textContent = chinese ? "English" : "中文";
 $("language").lang = chinese ? "en" : "zh-CN";
-$("search").placeholder = $("search").ariaLabel = t("Search by name, holder or host");
-$("search").oninput = $("contended").onchange = () => goTo(0);
+$("search").placeholder = $("search").ariaLabel = t("Search by name, label, host or process id");
+$("search").value = new URLSearchParams(location.search).get("q") ?? "";
+$("contended").checked = new URLSearchParams(location.search).has("contended");
+$("search").oninput = $("contended").onchange = () => {
+  goTo(0);
+  updateAddress();
+};
 $("previous").onclick = () => goTo(offset - PAGE_SIZE);
 $("next").onclick = () => $("next").ariaDisabled === "true" || goTo(offset + PAGE_SIZE);
 $("login").onsubmit = event => {
@@ -356,16 +293,17 @@ $("main").onclick = event => {
   if (event.target.closest("a")?.href === location.href) requestAnimationFrame(revealDetail);
 };
 window.onhashchange = () => {
-  linkLanguage();
+  updateAddress();
   refresh();
 };
 document.onvisibilitychange = () => {
-  visibleSince = Date.now();
+  visibleSince = performance.now();
   showAge();
   if (!document.hidden) refresh();
 };
-linkLanguage();
+updateAddress();
 setInterval(showAge, POLL_MS / 4);
+setInterval(showDoctorAge, POLL_MS / 4);
 poll(refresh);
 poll(async () => {
   const report = await get("doctor");

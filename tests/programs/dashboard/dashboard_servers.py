@@ -17,14 +17,16 @@ import pytest
 import dotnet_sdk
 from cases import BUILD, HANG_TIMEOUT_S
 from pawl_cli import PAWL, environment
+from proxy import Proxy
 from stores.base import Member, free_port
 
 PROGRAM = f"{BUILD}/bin/pawl-dashboard"
 T = TypeVar("T")
 
 
-def until(condition: Callable[[], T]) -> T:
-    deadline = time.monotonic() + 180  # a scan is followed by a pause 20 times as long
+def until(condition: Callable[[], T], timeout_s: float = 180) -> T:
+    """The default timeout is long, because a scan is followed by a pause 20 times as long."""
+    deadline = time.monotonic() + timeout_s
     while not (value := condition()):
         assert time.monotonic() < deadline
         time.sleep(0.05)
@@ -85,6 +87,19 @@ class EmbeddedDashboard(Dashboard):
         command += [f"--{name}={value}" for name, value in settings.items()]
         log, env = folder / "application.log", {**dotnet_sdk.ENVIRONMENT, **(env or {})}
         Member.__init__(self, command, log, lambda: self.get("/"), env, cwd=folder)
+
+
+class SlowScans(Proxy):
+    """Delays each SCAN, as a large store does, and passes all other requests at once."""
+
+    delay_s = 0.0
+    n_scans = 0
+
+    def change(self, _number: int, to_server: bool, data: bytes) -> bytes:
+        if to_server and b"\r\nSCAN\r\n" in data:
+            time.sleep(self.delay_s)
+            self.n_scans += 1
+        return data
 
 
 on_both_servers = pytest.mark.parametrize(

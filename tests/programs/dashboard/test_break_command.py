@@ -7,6 +7,7 @@ import os
 import shutil
 import threading
 from pathlib import Path
+from typing import Any
 
 import pytest
 from dashboard_servers import Dashboard, job, on_both_servers, paste, until
@@ -92,6 +93,27 @@ def test_evicted_lock_is_shown_and_freed(server: type, redis: RedisServer, tmp_p
         assert (lock["name"], lock["state"]) == ("k", "evicted")
         assert paste(lock["holders"][0]["break_command"], tmp_path).returncode == 0
     pawl(redis, "run", "-n", "k", "--", "true", code=0)
+
+
+@on_both_servers
+def test_second_command_frees_only_the_revoked_holder(
+    server: type, redis: RedisServer, tmp_path: Path
+) -> None:
+    def holders() -> list[Any]:
+        return [holder for lock in board.api("locks")["locks"] for holder in lock["holders"]]
+
+    for _ in range(2):
+        pawl(redis, "acquire", "--lease=1h", "--shared", "k", code=0)
+    with server(tmp_path, redis.url) as board:
+        first, other = holders()
+        assert "--now" not in first["break_command"] and not first["break_now_command"]
+        assert paste(first["break_command"], tmp_path).returncode == 0
+        [revoked] = until(lambda: [holder for holder in holders() if holder["revoked"]])
+        for field in ("break_command", "break_code"):  # a script that repeats one forces nothing
+            assert revoked.get(field) == first.get(field)
+        assert paste(revoked["break_now_command"], tmp_path).returncode == 0
+    [left] = json.loads(pawl(redis, "show", "--json", "k").out)["holders"]
+    assert (left["token"], left["revoked"]) == (other["token"], False)
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from dashboard_servers import Dashboard, EmbeddedDashboard, job, paste, until
+from dashboard_servers import Dashboard, EmbeddedDashboard, SlowScans, job, paste, until
 
 from browser import chromium
 from pawl_cli import pawl
@@ -40,6 +40,18 @@ SET_HIDDEN = """
 Object.defineProperty(document, "hidden", { value: arguments[0], configurable: true });
 document.dispatchEvent(new Event("visibilitychange"));
 return document.getElementById("stale").checkVisibility();
+"""
+# After a reply with a list that is over 5 s old, no request for the list gets a reply.
+HOLD_AFTER_OLD_LIST = """
+const send = fetch;
+let isOld = false;
+window.fetch = async (path, options) => {
+  if (!path.includes("locks")) return send(path, options);
+  if (isOld) return new Promise(() => window.isHolding = true);
+  const reply = await send(path, options);
+  isOld = (await reply.clone().json()).age_ms > 5000;
+  return reply;
+};
 """
 # Returns the texts whose contrast is below the 4.5 of WCAG AA, and how many were measured.
 CONTRAST = """
@@ -297,7 +309,8 @@ def test_all_text_is_translated_and_has_contrast(
         jobs.enter_context(job(redis.url, "lock:doc", "writer"))
         page.open(board)
         until(lambda: page.find("#doctor summary"))[0].send_keys("\n")
-        for name in ("lock:forever", "lock:doc"):  # a selected row has a darker background
+        # A selected row has a darker background.
+        for name in ("lock:  revoked", "lock:forever", "lock:doc"):
             page.run("location.hash = new URLSearchParams({ lock: arguments[0] })", name)
             page.shows("#title", name)
             page.assert_is_readable()
@@ -306,3 +319,75 @@ def test_all_text_is_translated_and_has_contrast(
         redis.kill()
         page.shows("#problem", "Cannot read the store", "无法读取存储")
         page.assert_is_readable()
+
+
+@pytest.mark.parametrize("page", ["zh"], indirect=True)
+def test_list_between_rare_scans_is_stale_by_its_own_age(
+    server: type, page: Page, redis: RedisServer, tmp_path: Path
+) -> None:
+    with SlowScans(redis.socket) as proxy, server(tmp_path, proxy.url) as board:
+        proxy.delay_s = 0.5
+        page.open(board)
+        page.run(HOLD_AFTER_OLD_LIST)
+        page.shows("#doctor .age", "前检查")
+        page.run("const now = Date.now; Date.now = () => now() + shift; window.shift = -3600000")
+        page.shows("#status", "后再次扫描")
+        until(lambda: page.run("return window.isHolding"))
+        assert page.texts("#locks h2") == ["最近一次扫描时没有被持有的锁。"]
+        assert page.texts("#prefix") == ["前缀 （无）"]
+        page.assert_is_readable()
+        # The next scan of a large store can delay a reply for longer than the list stays fresh.
+        page.run("shift += 10000")
+        page.run(SET_HIDDEN, False)  # redraws the status
+        assert page.texts("#status .warn") and not page.texts("#stale")
+
+
+@pytest.mark.parametrize("page", ["en"], indirect=True)
+def test_revoked_lease_says_how_long_it_blocks_and_offers_now(
+    server: type, page: Page, redis: RedisServer, tmp_path: Path
+) -> None:
+    def run_command() -> None:
+        command = page.copy(page.find("#detail .break_command code")[0])
+        assert paste(command, tmp_path).returncode == 0
+
+    pawl(redis, "acquire", "--lease=1h", "lock:1", code=0)
+    with server(tmp_path, redis.url) as board, job(redis.url, "lock:1", "next") as waiter:
+        page.open(board)
+        until(lambda: page.find("#locks a"))[0].click()
+        page.shows("#detail .effect", "or for up to 5")
+        run_command()
+        advice = page.shows("#detail .break_command", "already revoked")
+        assert re.search(r"5\dm", advice) and "fencing" in advice
+        if server is EmbeddedDashboard:
+            assert ", Immediately = true" in page.texts("#detail .break_code code")[0]
+        page.assert_is_readable()
+        run_command()
+        assert waiter.stdout.readline() == b"\n"
+
+
+@pytest.mark.parametrize("page", ["zh"], indirect=True)
+def test_filters_survive_a_reload_and_a_long_name_squeezes_nothing(
+    server: type, page: Page, redis: RedisServer, tmp_path: Path
+) -> None:
+    shop, long_name = f"{redis.url}?prefix=shop:", "x" * 500
+    acquire(shop, "lock:订单&1", "--label", "nightly export")
+    acquire(shop, long_name)
+    with server(tmp_path, redis.url, prefix="shop:") as board:
+        page.open(board)
+        page.shows("#locks", long_name)
+        assert page.texts("#prefix code") == ["shop:"]
+        assert page.find("#locks th")[0].size["width"] < 400
+        [table] = page.find("#locks")
+        assert table.get_property("scrollWidth") == table.get_property("clientWidth")
+        page.search("shop:lock:订单&1 ")
+        until(lambda: page.texts("#locks a") == ["lock:订单&1"])
+        page.driver.refresh()
+        assert until(lambda: page.texts("#locks a")) == ["lock:订单&1"]
+        page.find("#contended")[0].click()
+        page.driver.get(page.find("#language")[0].get_attribute("href"))
+        until(lambda: page.texts("#locks .empty"))
+        assert page.find("#search")[0].get_attribute("value") == "shop:lock:订单&1 "
+        assert page.find("#contended")[0].is_selected()
+        redis.kill()
+        until(lambda: page.texts("#problem"))
+        assert page.texts("#prefix code") == ["shop:"]

@@ -56,7 +56,10 @@ def test_json_names_are_those_of_the_command(redis, tmp_path):
         [lock] = until(lambda: board.api("locks")["locks"])
         shown = json.loads(pawl(redis, "show", "--json", "job").out)
         assert lock.keys() <= shown.keys()
-        assert lock["holders"][0].keys() - shown["holders"][0].keys() == {"break_command"}
+        assert lock["holders"][0].keys() - shown["holders"][0].keys() == {
+            "break_command",
+            "break_now_command",
+        }
         findings = json.loads(pawl(redis, "doctor", "--json").out)["findings"]
         assert board.api("doctor")["findings"][0].keys() - set().union(*findings) == {
             "format",
@@ -264,10 +267,12 @@ def test_invalid_setting(option, message):
 def stable(value, key=""):
     """A reply without what differs between two scans, or between the two servers by design."""
     if isinstance(value, dict):
-        return {name: stable(item, name) for name, item in value.items() if name != "break_code"}
+        return {
+            name: stable(item, name) for name, item in value.items() if not name.endswith("_code")
+        }
     if isinstance(value, list):
         return list(map(stable, value))
-    if key == "break_command":
+    if key.endswith("_command"):
         return re.sub(r"^\S*/bin/pawl ", "pawl ", value)
     return type(value) if key.endswith("_ms") and key != "lease_ms" else value
 
@@ -350,7 +355,7 @@ def test_both_servers_report_the_same_error(redis, tmp_path, address):
     with Dashboard(tmp_path, url) as native, EmbeddedDashboard(tmp_path, url) as embedded:
         first, second = (json.loads(board.get("/api/locks")[1]) for board in (native, embedded))
         assert first.keys() == second.keys() and first["status"] == 503
-        assert all(first[key] == second[key] for key in ("status", "code", "message", "store"))
+        assert all(first[key] == second[key] for key in first.keys() - {"detail"})
 
 
 def test_missing_folder_raises_no_alert(tmp_path):
