@@ -2,8 +2,9 @@
 sqlite_dep = dependency('sqlite3', version: '>= 3.34')
 
 orders_static = custom_target('orders_static',
-  input: ['static/index.html', 'static/demo.css', 'static/demo.js', 'static/result.js',
-          'static/run.js', 'static/text.js', 'static/timeline.js', 'static/openapi.json'],
+  input: ['static/index.html', 'static/demo.css', 'static/demo.js', 'static/health.js',
+          'static/result.js', 'static/run.js', 'static/text.js', 'static/timeline.js',
+          'static/verdict.js', 'static/openapi.json'],
   output: 'static_files.c',
   command: embed_files)
 

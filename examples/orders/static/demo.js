@@ -1,22 +1,35 @@
 // Connects the forms to the runs, and the runs to their cards.
-import {showResult, VIEWS} from "./result.js";
+import {watchHealth} from "./health.js";
+import {showResult} from "./result.js";
 import {call, duplicatePlan, execute, newRun, realOrderPlan, salePlan} from "./run.js";
 import {language, switchLanguage, translate} from "./text.js";
+import {VIEWS} from "./verdict.js";
 
 const $ = id => document.getElementById(id);
 const panels = [];
 let notice; // the key of the text above the panels
+let outage; // the key of the text that describes an outage
 let active; // the panel that is running, and the controller that stops it
 
 function showSide(panel, side) {
-  showResult(side.card, VIEWS[panel.section.id], side.locked, side.run);
+  showResult(side, VIEWS[panel.section.id]);
+}
+
+function scrollToSide(side) {
+  side.card.querySelector(".headline").scrollIntoView({block: "nearest"});
+}
+
+function showOutage() {
+  const text = outage ? translate(outage) : "";
+  // A screen reader would announce the same text again.
+  if ($("outage").textContent !== text) $("outage").textContent = text;
 }
 
 function showForm(panel) {
   const {both, one, stop} = panel.form.elements;
   // A disabled button would lose the keyboard focus.
   for (const button of [both, one]) button?.setAttribute("aria-disabled", Boolean(active));
-  if (!active && document.activeElement === stop) one.focus();
+  if (!active && document.activeElement === stop) one.focus({preventScroll: true});
   stop.hidden = active?.panel !== panel;
   for (const input of panel.inputs) {
     input.setAttribute("aria-invalid", panel.invalid.includes(input));
@@ -33,6 +46,7 @@ function show() {
     node.textContent = translate(node.dataset.text);
   }
   $("notice").textContent = notice ? translate(notice) : "";
+  showOutage();
   for (const panel of panels) {
     showForm(panel);
     for (const side of panel.sides) showSide(panel, side);
@@ -53,11 +67,14 @@ async function start(panel, sides) {
   }
   panel.values = values;
   for (const side of sides) side.run = newRun(panel.plan(side.locked, values));
+  for (const side of panels.flatMap(each => each.sides)) side.isEarlier = !sides.includes(side);
 
   active = {panel, controller: new AbortController()};
   show();
+  scrollToSide(sides[0]);
   for (const side of sides) {
     await execute(side.run, active.controller.signal, () => showSide(panel, side));
+    if (side.run.state === "done") scrollToSide(side);
   }
   active = undefined;
   panels.forEach(showForm);
@@ -108,3 +125,7 @@ if (mode.demo) {
   notice = "noMode";
 }
 show();
+watchHealth(current => {
+  outage = current;
+  showOutage();
+});

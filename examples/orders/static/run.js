@@ -1,5 +1,6 @@
 // Sends the requests of one run, and records what the service replied.
-const CONNECTIONS = 6; // A browser queues further requests, and their timeouts would start early.
+// A browser opens six connections, and queues further requests. health.js needs the sixth.
+const CONNECTIONS = 5;
 const TIMEOUT_MS = 20000;
 const SUBMISSIONS = 20;
 const KINDS = {
@@ -26,7 +27,7 @@ function kindOf(status, body) {
 }
 
 // Returns the reply's fields, with httpStatus and kind. Never throws.
-export async function call(path, stop, content) {
+export async function call(path, content, stop) {
   const request = new AbortController();
   const abort = () => request.abort();
   const timer = setTimeout(abort, TIMEOUT_MS);
@@ -54,10 +55,10 @@ export function salePlan(locked, {stock, buyers}) {
   return {
     requests: buyers,
     limit: stock,
-    start: stop => call("demo/sale", stop, {stock}),
+    start: stop => call("demo/sale", {stock}, stop),
     path: `demo/buy?lock=${locked ? "stock" : "none"}&workMs=100`,
     order: number => ({orderId: `sale-${number}`, userId: `buyer-${number}`}),
-    totals: (sku, _replies, stop) => call(`demo/sale/${sku}`, stop),
+    totals: sku => call(`demo/sale/${sku}`),
   };
 }
 
@@ -78,31 +79,33 @@ export function realOrderPlan() {
   return {
     ...plan,
     async start(stop) {
-      const reply = await call("api/stock/default", stop);
+      const reply = await call("api/stock/default", undefined, stop);
       return {...reply, stock: reply.quantity};
     },
     path: "api/order/submit?workMs=20",
-    async totals(sku, replies, stop) {
+    async totals(sku, replies) {
       let sold = replies.filter(reply => reply.kind === "created").length;
       if (sold === 0) {
         // A request without a reply may have created the order.
-        const order = await call(`api/order/${plan.orderId}`, stop);
+        const order = await call(`api/order/${plan.orderId}`);
         if (order.httpStatus === 200) sold = 1;
         else if (order.code !== "order_not_found") return order;
       }
-      const reply = await call(`api/stock/${sku}`, stop);
+      const reply = await call(`api/stock/${sku}`);
       return {...reply, sold, left: reply.quantity};
     },
   };
 }
 
+// The service completes an order even if the browser cancels its request. So `stop` only prevents
+// further requests: totals that were read before the last reply would miss orders.
 async function sendAll(run, stop, onChange) {
   let sent = 0;
   async function sendInTurn() {
     while (sent < run.plan.requests) {
       const number = ++sent;
       const order = {...run.plan.order(number), sku: run.before.sku};
-      const reply = stop.aborted ? {kind: "notSent"} : await call(run.plan.path, stop, order);
+      const reply = stop.aborted ? {kind: "notSent"} : await call(run.plan.path, order);
       run.replies.push({...reply, number});
       onChange();
     }
@@ -120,11 +123,20 @@ export async function execute(run, stop, onChange) {
     Object.assign(run, {state: "running", time: new Date()});
     onChange();
     run.before = await run.plan.start(stop);
-    if (run.before.httpStatus === 200) {
-      await sendAll(run, stop, onChange);
-      if (!stop.aborted) run.after = await run.plan.totals(run.before.sku, run.replies, stop);
-    }
   }
-  run.state = stop.aborted ? "stopped" : "done";
+  if (stop.aborted) {
+    run.state = "canceled";
+  } else {
+    if (run.before.httpStatus === 200) {
+      stop.onabort = () => {
+        run.state = "draining";
+        onChange();
+      };
+      await sendAll(run, stop, onChange);
+      run.after = await run.plan.totals(run.before.sku, run.replies);
+      stop.onabort = null;
+    }
+    run.state = "done";
+  }
   onChange();
 }

@@ -16,9 +16,25 @@ const TEXT = {
     "订单服务没有响应。请确认服务正在运行，然后刷新页面。",
   ],
   note: [
-    "The instances measure all times. The page sends six requests at a time, which is a " +
-      "browser's limit. A delay stands in for the payment.",
-    "所有时间均由各实例实测。受浏览器限制，页面最多同时发送 6 个请求。支付过程用一段延时模拟。",
+    "The instances measure all times. The page sends five requests at a time, because a " +
+      "browser limits its connections. A delay stands in for the payment.",
+    "所有时间均由各实例实测。受浏览器限制，页面最多同时发送 5 个请求。支付过程用一段延时模拟。",
+  ],
+  lockDown: [
+    "The lock server is unavailable, so the order service refuses orders that need the lock.",
+    "锁服务不可用，订单服务会拒绝需要加锁的订单。",
+  ],
+  databaseDown: [
+    "The database is unavailable, so the order service cannot record orders.",
+    "数据库不可用，订单服务无法保存订单。",
+  ],
+  serviceDown: [
+    "The order service is not available. Check that it is running.",
+    "订单服务不可用。请确认服务正在运行。",
+  ],
+  stalled: [
+    "The order service, its lock server or its database has stopped replying.",
+    "订单服务、锁服务或数据库暂时没有响应。",
   ],
 
   saleTitle: ["Flash sale", "秒杀"],
@@ -47,13 +63,14 @@ const TEXT = {
 
   unlocked: ["Without the lock", "不加锁"],
   locked: ["With the lock", "加锁"],
+  earlier: ["Earlier run", "之前的结果"],
   saleCaption: ["Stock {0} · Buyers {1} · {2}", "库存 {0} · 买家 {1} · {2}"],
   duplicateCaption: ["Order {0} · {1}", "订单 {0} · {1}"],
   sold: ["Sold", "售出"],
   left: ["Left", "剩余"],
   oversold: ["Oversold", "超卖"],
   orders: ["Orders", "订单数"],
-  duplicates: ["Duplicates", "识别重复"],
+  repeats: ["Repeats ignored", "已拦截重复"],
   stockChange: ["Stock", "库存变化"],
   concurrent: ["Most at once", "最大并发"],
 
@@ -61,9 +78,18 @@ const TEXT = {
   queued: ["Waiting for the other side to finish.", "等待另一侧运行结束。"],
   running: ["Running: {0} of {1} requests finished.", "运行中：已完成 {0} / {1} 个请求。"],
   notStarted: ["The run could not start: {0}.", "无法开始运行：{0}。"],
-  stopped: ["You stopped the run.", "运行已被手动停止。"],
+  draining: [
+    "Stopping: waiting for the requests that were already sent.",
+    "正在停止：等待已发出的请求完成。",
+  ],
+  canceled: ["You stopped the run before it sent an order.", "运行已手动停止，未发出任何订单。"],
+  stopped: [
+    "You stopped the run after {0} of {1} requests.",
+    "运行已手动停止，{1} 个请求中发出了 {0} 个。",
+  ],
   incomplete: ["{0} of {1} requests failed: {2}.", "{1} 个请求中有 {0} 个失败：{2}。"],
   comma: [", ", "、"],
+  sentenceGap: [" ", ""],
   noTotals: ["The totals could not be read: {0}.", "无法读取统计结果：{0}。"],
   saleOversold: [
     "Oversold by {0}: several buyers read the same stock, and overwrote each other's updates.",
@@ -87,8 +113,8 @@ const TEXT = {
   ],
   duplicateSoldOut: [
     "No order was created, because the stock is sold out. The service's operator can restock " +
-      "it with PAWL_ORDERS_STOCK=default=100.",
-    "库存已售完，未创建订单。服务的运维人员可以用 PAWL_ORDERS_STOCK=default=100 补货。",
+      "it by setting PAWL_ORDERS_STOCK to default=100.",
+    "库存已售完，未创建订单。服务的运维人员可以把 PAWL_ORDERS_STOCK 设为 default=100 来补货。",
   ],
   overlap: [
     "Critical sections overlapped: the service runs without its lock, or the hosts' clocks differ.",
@@ -114,29 +140,94 @@ const TEXT = {
   waitedMs: ["Waited, ms", "等待（毫秒）"],
   insideMs: ["Inside, ms", "临界区（毫秒）"],
 
-  // The kinds of reply. See kindOf() in run.js.
+  // Each kind of reply has a name, and a note that explains it. See kindOf() in run.js.
   created: ["Created", "已创建"],
+  createdNote: ["The request created an order.", "请求创建了一个订单。"],
   excess: ["Created in excess", "多创建"],
-  duplicate: ["Duplicate", "重复提交"],
+  excessNote: [
+    "The request created an order that should not exist.",
+    "请求创建了一个本不该存在的订单。",
+  ],
+  duplicate: ["Repeat ignored", "已拦截重复"],
+  duplicateNote: [
+    "The order already existed, so the request did not create another.",
+    "订单已经存在，请求没有再次创建。",
+  ],
   soldOut: ["Sold out", "已售完"],
-  busy: ["Busy", "锁被占用"],
-  unreachable: ["Store unreachable", "锁服务无法连接"],
-  refused: ["Store refused the lock", "锁服务拒绝加锁"],
+  soldOutNote: [
+    "No stock was left, so the request created no order.",
+    "库存已经为零，请求没有创建订单。",
+  ],
+  busy: ["Lock busy", "锁被占用"],
+  busyNote: [
+    "Other requests held the lock, so this one gave up and created no order.",
+    "锁被其他请求占用，这个请求放弃等待，没有创建订单。",
+  ],
+  unreachable: ["Lock server unreachable", "锁服务无法连接"],
+  unreachableNote: [
+    "The server that keeps the locks, such as Redis, did not reply, so no order was created.",
+    "保存锁的服务（例如 Redis）没有响应，因此没有创建订单。",
+  ],
+  refused: ["Lock server refused", "锁服务拒绝加锁"],
+  refusedNote: [
+    "The lock server replied with an error, such as a wrong password, so no order was created.",
+    "锁服务返回了错误（例如密码不正确），因此没有创建订单。",
+  ],
   lost: ["Lock lost", "锁已失效"],
+  lostNote: [
+    "The request lost its lock before it could write, so it created no order.",
+    "请求在写入之前失去了锁，因此没有创建订单。",
+  ],
   database: ["Database unavailable", "数据库不可用"],
+  databaseNote: [
+    "The service could not use its database, so the request created no order.",
+    "订单服务无法访问数据库，请求没有创建订单。",
+  ],
   unknown: ["Commit not confirmed", "提交结果未确认"],
+  unknownNote: [
+    "The database did not confirm the write, so the order may or may not exist.",
+    "数据库没有确认写入结果，订单可能已创建，也可能没有。",
+  ],
   overloaded: ["Service overloaded", "服务过载"],
+  overloadedNote: [
+    "The instance had too many requests, so it rejected this one.",
+    "实例的请求数已达上限，因此拒绝了这个请求。",
+  ],
   stopping: ["Service stopping", "服务正在停止"],
+  stoppingNote: [
+    "The instance was shutting down, so it rejected the request.",
+    "实例正在停止，因此拒绝了这个请求。",
+  ],
   disabled: ["Demonstration mode is off", "演示模式未开启"],
+  disabledNote: [
+    "The service no longer accepts demonstration orders, so reload the page.",
+    "服务已不再接受演示订单，请刷新页面。",
+  ],
   other: ["Other error", "其他错误"],
+  otherNote: [
+    "The reply was an unexpected error, whose code is in the table below.",
+    "响应是意料之外的错误，错误码见下方表格。",
+  ],
   noReply: ["No reply", "无响应"],
+  noReplyNote: [
+    "The order service did not reply, so the order may exist, or may still be created.",
+    "订单服务没有响应，订单可能已创建，也可能稍后才创建。",
+  ],
   notSent: ["Not sent", "未发送"],
+  notSentNote: [
+    "You stopped the run before the page sent the request.",
+    "页面发出这个请求之前，运行已被手动停止。",
+  ],
 };
 
-let chinese = navigator.language.startsWith("zh");
+// The choice is in the address, so it survives a reload even if the browser blocks storage.
+const address = new URL(location);
+let chinese = (address.searchParams.get("lang") ?? navigator.language).startsWith("zh");
 
 export function switchLanguage() {
   chinese = !chinese;
+  address.searchParams.set("lang", language());
+  history.replaceState(null, "", address);
 }
 
 export function language() {

@@ -10,7 +10,7 @@ from cases import HANG_TIMEOUT_S, await_true
 READ_CARD = """
 const card = document.getElementById(arguments[0]);
 const all = selector => [...card.querySelectorAll(selector)].filter(node => node.offsetParent);
-const pair = item => [item.querySelector("span").innerText, Number(item.lastChild.innerText)];
+const pair = item => [item.querySelector("span").innerText, +item.querySelector("b").innerText];
 return [
   card.className,
   card.querySelector(".verdict").innerText,
@@ -27,12 +27,41 @@ const labels = [...document.querySelectorAll("[title], [role=img]:not([hidden])"
 return [document.title, document.body.innerText, ...labels.map(n => n.title || n.ariaLabel)].join();
 """
 
-# The page's timers fire only when expireTimers() is called, so a slow machine cannot time out.
+# A request times out only when expireTimers() is called, so a slow machine cannot cause that.
 MANUAL_TIMERS = """
-const timers = new Set();
-window.setTimeout = callback => timers.add(callback) && callback;
-window.clearTimeout = callback => timers.delete(callback);
-window.expireTimers = () => timers.forEach(callback => callback());
+const timers = new Set(), set = setTimeout, clear = clearTimeout;
+window.setTimeout = (action, ms) => ms < 10000 ? set(action, ms) : timers.add(action) && action;
+window.clearTimeout = timer => timers.delete(timer) || clear(timer);
+window.expireTimers = () => timers.forEach(action => action());
+"""
+
+RED_FIGURES = """
+const probe = document.body.appendChild(document.createElement("i"));
+probe.style.color = "var(--red)";
+const red = getComputedStyle(probe).color;
+probe.remove();
+return [...document.querySelectorAll(`#${arguments[0]} dd`)]
+  .filter(node => getComputedStyle(node).color === red).map(node => node.dataset.figure);
+"""
+
+IS_IN_VIEW = """
+const box = document.querySelector(arguments[0]).getBoundingClientRect();
+return box.top >= 0 && box.bottom <= innerHeight;
+"""
+
+# Chinese prose may wrap between any two characters. A Chinese label may wrap only at punctuation.
+BROKEN_WORDS = """
+const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), broken = [];
+for (let text; text = texts.nextNode();) {
+  const isProse = text.parentElement.closest("p, footer");
+  for (const word of text.data.matchAll(isProse ? /[\\w-]+/g : /[\\p{L}\\d_.-]+/gu)) {
+    const range = new Range();
+    range.setStart(text, word.index);
+    range.setEnd(text, word.index + word[0].length);
+    if (new Set([...range.getClientRects()].map(box => box.top)).size > 1) broken.push(word[0]);
+  }
+}
+return broken;
 """
 
 # Delays all orders but the first in the browser, until sendHeld() is called.
@@ -75,6 +104,8 @@ return Object.entries({
   "the page scrolls sideways": document.documentElement.scrollWidth > innerWidth,
   "an axis has no scale": axes.length === 0 || axes.some(labels => labels.length < 2),
   "axis labels overlap": axes.some(overlap),
+  "text overflows its box": [...document.querySelectorAll("article, dl div, th, td")]
+    .some(node => node.scrollWidth > node.clientWidth + 1),
   "a navigation item wraps": boxes(document, "nav > :not(h1)").some(box => box.height > 30),
 }).filter(([, found]) => found).map(([problem]) => problem);
 """
@@ -100,6 +131,9 @@ class OrderPage:
 
     def open(self, port: int) -> None:
         self.driver.get(f"http://127.0.0.1:{port}/")
+        self.await_ready()
+
+    def await_ready(self) -> None:
         await_true(self.find("#duplicate").is_displayed, "the page is ready", HANG_TIMEOUT_S)
         self.driver.execute_script(MANUAL_TIMERS)
 
@@ -117,7 +151,12 @@ class OrderPage:
             field.send_keys(str(value))
 
     def press(self, panel: str, control: str) -> None:
-        self.find(f"#{panel} [name={control}]").click()
+        self.click(self.find(f"#{panel} [name={control}]"))
+
+    def click(self, node: Any) -> None:
+        # At the bottom of the window, the notice of an outage could cover the element.
+        self.driver.execute_script("arguments[0].scrollIntoView({block: 'center'})", node)
+        node.click()
 
     def await_end(self) -> None:
         script = "return !document.querySelector('[aria-disabled=true]')"
@@ -135,6 +174,28 @@ class OrderPage:
             lambda: self.card(name).replies == counts, f"the replies {counts}", HANG_TIMEOUT_S
         )
 
+    def await_outage(self, text: str) -> None:
+        """Wait until the notice starts with the text. An empty text waits until there is none."""
+
+        def is_shown() -> bool:
+            shown: str = self.find("#outage").text
+            return shown.startswith(text) if text else not shown
+
+        await_true(is_shown, f"the outage notice '{text}'", HANG_TIMEOUT_S)
+
+    def red_figures(self, name: str) -> set[str]:
+        return set(self.driver.execute_script(RED_FIGURES, name))
+
+    def dimmed_cards(self) -> set[str]:
+        return {
+            card.get_attribute("id")
+            for card in self.visible("article")
+            if card.value_of_css_property("filter") != "none"
+        }
+
+    def is_in_view(self, selector: str) -> bool:
+        return bool(self.driver.execute_script(IS_IN_VIEW, selector))
+
     def expire_timeouts(self) -> None:
         self.driver.execute_script("expireTimers()")
 
@@ -148,12 +209,12 @@ class OrderPage:
     def send_held_requests(self) -> None:
         self.driver.execute_script("sendHeld()")
 
-    def emulate(self, color_scheme: str, width: int) -> None:
+    def emulate(self, color_scheme: str, width: int, height: int = 800) -> None:
         feature = {"name": "prefers-color-scheme", "value": color_scheme}
         self.driver.execute_cdp_cmd("Emulation.setEmulatedMedia", {"features": [feature]})
         self.driver.execute_cdp_cmd(
             "Emulation.setDeviceMetricsOverride",
-            {"width": width, "height": 800, "deviceScaleFactor": 1, "mobile": False},
+            {"width": width, "height": height, "deviceScaleFactor": 1, "mobile": False},
         )
 
     def save_panel(self, panel: str, path: Path) -> None:

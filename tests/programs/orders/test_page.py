@@ -5,10 +5,11 @@ import os
 import re
 import sqlite3
 from collections.abc import Callable, Iterator
+from itertools import product
 from pathlib import Path
 
 import pytest
-from order_page import ALL_TEXT, LAYOUT_PROBLEMS, LOW_CONTRAST, OrderPage
+from order_page import ALL_TEXT, BROKEN_WORDS, LAYOUT_PROBLEMS, LOW_CONTRAST, OrderPage
 
 from browser import chromium
 from orders_harness import Instance
@@ -18,6 +19,7 @@ from stores.redis import RedisServer
 pytestmark = pytest.mark.slow
 Start = Callable[..., Instance]
 NO_FIGURES = ["–"] * 4
+PHONE_WIDTHS = (320, 360, 375, 390, 412)
 # On a busy machine, a healthy run must not meet a timeout of the service.
 PATIENT = ("--wait-ms=15000", "--db-busy-ms=15000")
 # The options, the panel and the number of requests of each run that takes the lock.
@@ -38,6 +40,7 @@ def shared_page(request: pytest.FixtureRequest) -> Iterator[OrderPage]:
 def page(shared_page: OrderPage) -> Iterator[OrderPage]:
     yield shared_page
     shared_page.driver.get("about:blank")
+    shared_page.emulate("light", 1200)
     # Chromium also logs each error reply. Anything else is a script error or a blocked resource.
     assert not [
         line for line in shared_page.driver.get_log("browser") if line["source"] != "network"
@@ -62,6 +65,8 @@ def test_one_click_compares_the_flash_sale(page: OrderPage, start: Start) -> Non
     assert page.say(f"Oversold by {oversold}", f"超卖 {oversold} 件") in unlocked.verdict
     assert unlocked.replies[page.say("Created in excess", "多创建")] == oversold
     assert (locked.tone, locked.figures) == ("good", ["10", "0", "0", "1"])
+    assert page.red_figures("sale-unlocked") - {"left"} == {"oversold"}
+    assert page.red_figures("sale-locked") == page.dimmed_cards() == set()
     assert locked.replies == {page.say("Created", "已创建"): 10, page.say("Sold out", "已售完"): 20}
     for instance in instances:
         bars = unlocked.bars.get(instance.name, 0) + locked.bars.get(instance.name, 0)
@@ -83,6 +88,8 @@ def test_switch_runs_one_side_and_a_sale_can_be_repeated(
     page.press("sale", "lock")
     page.run("sale")
     assert page.card("sale-locked").tone == "good"
+    assert page.dimmed_cards() == {"sale-locked"}
+    assert page.say("Earlier run", "之前的结果") in page.find("#sale-locked").text
     with contextlib.closing(sqlite3.connect(tmp_path / "orders.db")) as db:
         query = "SELECT COUNT(*), qty FROM demo_orders JOIN demo_sales USING (sku) GROUP BY sku"
         stored = [list(map(str, row)) for row in db.execute(query)]
@@ -103,6 +110,7 @@ def test_wrong_stock_is_reported_even_if_nothing_is_oversold(page: OrderPage, st
     card = page.card("sale-unlocked")
     assert (card.tone, card.figures[0], card.figures[2]) == ("bad", "6", "0")
     assert page.say("it should be 44", "应剩余 44 件") in card.verdict
+    assert page.red_figures("sale-unlocked") == {"left"}
 
 
 def test_duplicate_submission_with_and_without_the_lock(page: OrderPage, start: Start) -> None:
@@ -110,12 +118,16 @@ def test_duplicate_submission_with_and_without_the_lock(page: OrderPage, start: 
     page.run("duplicate")
     locked = page.card("duplicate-locked")
     assert (locked.tone, locked.figures) == ("good", ["1", "19", "100 → 99", "1"])
+    assert locked.replies[page.say("Repeat ignored", "已拦截重复")] == 19
+    note = page.say("did not create another.", "请求没有再次创建。")
+    assert note in page.find("#duplicate-locked .replies").text
     page.press("duplicate", "lock")
     page.run("duplicate")
     unlocked = page.card("duplicate-unlocked")
     orders, duplicates = map(int, unlocked.figures[:2])
     assert (unlocked.tone, orders + duplicates) == ("bad", 20)
     assert page.say(f"created {orders} times", f"被创建了 {orders} 次") in unlocked.verdict
+    assert page.red_figures("duplicate-unlocked") - {"stockChange"} == {"orders"}
     assert instances[0].stock() == 100
 
 
@@ -135,21 +147,22 @@ def test_deployed_page_explains_the_missing_switch(page: OrderPage, start: Start
 
 
 @pytest.mark.parametrize(
-    ("options", "english", "chinese"),
+    ("options", "english", "chinese", "red"),
     [
-        (["--stock=default=0"], "PAWL_ORDERS_STOCK=default=100", "库存已售完"),
-        (["--unsafe", "--work-ms=1000"], "times: each", "订单被创建了"),
-        (["--no-lock", "--work-ms=500"], "sections overlapped", "临界区发生重叠"),
+        (["--stock=default=0"], "PAWL_ORDERS_STOCK to default=100", "库存已售完", set()),
+        (["--unsafe", "--work-ms=1000"], "times: each", "订单被创建了", {"orders", "concurrent"}),
+        (["--no-lock", "--work-ms=500"], "sections overlapped", "临界区发生重叠", {"concurrent"}),
     ],
     ids=["sold-out", "unsafe", "no-lock"],
 )
 def test_deployed_page_claims_no_false_success(
-    page: OrderPage, start: Start, options: list[str], english: str, chinese: str
+    page: OrderPage, start: Start, options: list[str], english: str, chinese: str, red: set[str]
 ) -> None:
     page.open(start(*PATIENT, *options).port)
     page.run("duplicate")
     card = page.card("duplicate-locked")
     assert card.tone != "good" and page.say(english, chinese) in card.verdict
+    assert page.red_figures("duplicate-locked") - {"stockChange"} == red
 
 
 @LOCKED_RUNS
@@ -187,11 +200,11 @@ def test_outage_in_the_middle_of_a_run_is_named(
     page.send_held_requests()
     page.await_end()
     card = page.card(f"{panel}-locked")
-    unreachable = page.say("Store unreachable", "锁服务无法连接")
+    unreachable = page.say("Lock server unreachable", "锁服务无法连接")
     assert card.replies == {created: 1, unreachable: requests - 1}
     assert (card.tone, card.figures[0]) == ("warning", "1")
     assert str(requests - 1) in card.verdict and unreachable in card.verdict
-    page.find(f"#{panel}-locked summary").click()
+    page.click(page.find(f"#{panel}-locked summary"))
     assert page.find(f"#{panel}-locked tbody").text.count(unreachable) == requests - 1
 
 
@@ -202,7 +215,7 @@ def test_busy_and_missing_replies_are_named(
     service = start(mode, "--wait-ms=0", "--work-ms=600000")
     page.open(service.port)
     page.press(panel, "one")
-    busy = {page.say("Busy", "锁被占用"): requests - 1}
+    busy = {page.say("Lock busy", "锁被占用"): requests - 1}
     page.await_replies(f"{panel}-locked", busy)
     service.kill()
     page.await_end()
@@ -218,7 +231,7 @@ def test_store_that_refuses_is_not_called_unreachable(
     page.open(start("--demo").port)
     page.run("sale")
     assert page.card("sale-locked").replies == {
-        page.say("Store refused the lock", "锁服务拒绝加锁"): 30
+        page.say("Lock server refused", "锁服务拒绝加锁"): 30
     }
 
 
@@ -232,21 +245,56 @@ def test_silent_service_times_out(page: OrderPage, start: Start) -> None:
     assert page.say("No reply", "无响应") in page.card("sale-locked").verdict
 
 
-def test_run_can_be_stopped(page: OrderPage, start: Start) -> None:
+def test_outage_between_runs_is_shown_until_it_ends(
+    page: OrderPage, start: Start, redis: RedisServer
+) -> None:
+    service = start("--demo")
+    page.open(service.port)
+    redis.kill()
+    page.await_outage(page.say("The lock server is unavailable", "锁服务不可用"))
+    redis.start()
+    page.await_outage("")
+    service.kill()
+    page.await_outage(page.say("The order service is not available.", "订单服务不可用。"))
+
+
+def test_outage_is_shown_while_all_orders_are_in_progress(
+    page: OrderPage, start: Start, redis: RedisServer
+) -> None:
     service = start("--demo", "--work-ms=600000")
     page.open(service.port)
     page.press("sale", "both")
-    service.await_metric("pawl_orders_requests", 6)
-    page.run("sale", "stop")
+    service.await_metric("pawl_orders_requests", 5)
+    redis.pause()
+    page.await_outage(page.say("The lock server is unavailable", "锁服务不可用"))
+    assert page.is_in_view("#outage")
     service.kill()
-    unlocked, locked = page.card("sale-unlocked"), page.card("sale-locked")
-    assert unlocked.replies == {
-        page.say("No reply", "无响应"): 6,
-        page.say("Not sent", "未发送"): 24,
-    }
-    assert (
-        unlocked.verdict == locked.verdict == page.say("You stopped the run.", "运行已被手动停止。")
-    )
+
+
+def test_stop_reports_what_the_service_recorded(
+    page: OrderPage, start: Start, tmp_path: Path
+) -> None:
+    service = start("--demo", "--db-busy-ms=60000")
+    page.open(service.port)
+    page.hold_requests_after_the_first()
+    page.press("sale", "both")
+    created = page.say("Created", "已创建")
+    page.await_replies("sale-unlocked", {created: 1})
+    with contextlib.closing(sqlite3.connect(tmp_path / "orders.db", timeout=60)) as db:
+        db.execute("BEGIN IMMEDIATE")  # Five orders cannot commit until after the stop.
+        page.send_held_requests()
+        service.await_metric("pawl_orders_requests", 5)
+        page.press("sale", "stop")
+        assert page.say("Stopping", "正在停止") in page.card("sale-unlocked").verdict
+        db.rollback()
+        page.await_end()
+        query = "SELECT COUNT(*), qty FROM demo_orders JOIN demo_sales USING (sku)"
+        sold, left = db.execute(query).fetchone()
+    card = page.card("sale-unlocked")
+    assert (sold, card.figures[:2]) == (6, ["6", str(left)])
+    assert card.replies == {created: 6, page.say("Not sent", "未发送"): 24}
+    assert page.say("after 6 of 30 requests", "30 个请求中发出了 6 个") in card.verdict
+    assert page.say("before it sent an order", "未发出任何订单") in page.card("sale-locked").verdict
     assert page.driver.switch_to.active_element == page.find("#sale [name=one]")
 
 
@@ -297,7 +345,7 @@ def fill_every_part(page: OrderPage, start: Start, redis: RedisServer) -> None:
     page.fill(stock=0)
     page.press("sale", "both")
     for summary in page.visible("summary"):
-        summary.click()
+        page.click(summary)
 
 
 def test_all_text_follows_the_language_switch(
@@ -308,17 +356,39 @@ def test_all_text_follows_the_language_switch(
     for _ in range(2):
         labels = page.driver.execute_script(ALL_TEXT)
         texts[page.find("html").get_attribute("lang")] = labels
-        page.find("#language").click()
+        page.click(page.find("#language"))
     assert re.findall("[\u4e00-\u9fff]+", texts["en"]) == ["中文"]
     words = set(re.findall("[A-Za-z]+", re.sub(r"demo-\w+|orders-1", "", texts["zh-CN"])))
-    assert words == {"pawl", "OpenAPI", "English", "ms"}
+    assert words == {"pawl", "OpenAPI", "English", "Redis", "ms"}
+
+
+def test_language_survives_a_reload(page: OrderPage, start: Start) -> None:
+    page.open(start().port)
+    for expected in page.say("zh-CN en", "en zh-CN").split():
+        page.click(page.find("#language"))
+        page.driver.refresh()
+        page.await_ready()
+        assert page.find("html").get_attribute("lang") == expected
+
+
+def test_new_result_comes_into_view_on_a_phone(page: OrderPage, start: Start) -> None:
+    page.emulate("light", 320, 568)
+    page.open(start("--demo", *PATIENT).port)
+    page.fill(stock=1, buyers=2)
+    page.hold_requests_after_the_first()
+    page.press("sale", "both")
+    assert page.is_in_view("#sale-unlocked .verdict") and page.is_in_view("#sale [name=stop]")
+    page.send_held_requests()
+    page.await_end()
+    assert page.is_in_view("#sale-locked h3") and page.is_in_view("#sale-locked .verdict")
 
 
 def test_page_is_legible_in_both_color_schemes_and_on_a_phone(
     page: OrderPage, start: Start, redis: RedisServer
 ) -> None:
     fill_every_part(page, start, redis)
-    for scheme, width in [("dark", 375), ("dark", 920), ("light", 1200)]:
+    for scheme, width in [*product(["dark"], PHONE_WIDTHS), ("dark", 920), ("light", 1200)]:
         page.emulate(scheme, width)
         assert page.driver.execute_script(LOW_CONTRAST) == []
         assert page.driver.execute_script(LAYOUT_PROBLEMS) == []
+        assert page.driver.execute_script(BROKEN_WORDS) == []
