@@ -23,30 +23,28 @@ import python_peers  # noqa: E402
 import results  # noqa: E402
 from network import delayed_port  # noqa: E402
 from peer_drivers import cpu_s, tree_cpu_s  # noqa: E402
-from report import table  # noqa: E402
+from report import Workloads, table  # noqa: E402
 from stores.postgresql import PostgreSQL  # noqa: E402
 from stores.redis import RedisServer  # noqa: E402
 
 JIT_WARMUP_S = 2.5
+ROUND_TRIP_MS = 0.5
+RATE_WAIT_AND_CPU = ["grants_s", "max_wait_ms", "server_us", "client_us"]
 DOTNET_WORKLOADS = {  # name: title, (callers, locks, work in ms, mode...), columns of report.py
-    "one": ("One caller", (1, 1, 0), ["grants_s"]),
+    "one": ("One caller", (1, 1, 0), RATE_WAIT_AND_CPU),
+    "distant": (f"One caller, round trip of {ROUND_TRIP_MS} ms", (1, 1, 0), RATE_WAIT_AND_CPU),
     "many": (
         "64 callers, 64 locks",
         (64, 64, 0),
-        ["grants_s", "server_us", "client_us", "reads", "allocated"],
+        [*RATE_WAIT_AND_CPU, "reads", "allocated"],
     ),
-    "hot": ("Hot lock, 16 callers", (16, 1, 0), ["grants_s", "max_wait_ms"]),
-    "work": ("Hot lock, 1 ms critical section", (16, 1, 1), ["grants_s", "max_wait_ms"]),
+    "hot": ("Hot lock, 16 callers", (16, 1, 0), RATE_WAIT_AND_CPU),
+    "work": ("Hot lock, 1 ms critical section", (16, 1, 1), RATE_WAIT_AND_CPU),
     "duplicates": ("20 duplicates of 20 ms", (20, 1, 20), ["total_ms"]),
-    "readers": ("64 readers of one lock", (64, 1, 0, "shared"), ["grants_s", "server_us"]),
-    "permits": (
-        "64 callers for 100 permits",
-        (64, 1, 0, "semaphore", 100),
-        ["grants_s", "server_us"],
-    ),
-    "full": ("16 callers for 4 permits", (16, 1, 0, "semaphore", 4), ["grants_s", "max_wait_ms"]),
+    "readers": ("64 readers of one lock", (64, 1, 0, "shared"), RATE_WAIT_AND_CPU),
+    "permits": ("64 callers for 100 permits", (64, 1, 0, "semaphore", 100), RATE_WAIT_AND_CPU),
+    "full": ("16 callers for 4 permits", (16, 1, 0, "semaphore", 4), RATE_WAIT_AND_CPU),
 }
-SEMAPHORE_ROUND_TRIP_MS = 0.5
 SEMAPHORE_WORKLOADS = {  # title: clients, callers
     "4 permits, 5 ms of work, 16 callers in one client": (1, 16),
     "4 permits, 5 ms of work, 32 callers in 4 clients": (4, 32),
@@ -191,6 +189,14 @@ def compare_dotnet_with_c(driver, seconds, rounds):
     )
 
 
+def compare_distant_store(server: RedisServer, args: argparse.Namespace) -> Workloads:
+    with contextlib.ExitStack() as stack:
+        port = delayed_port(stack, server, server.port, ROUND_TRIP_MS)
+        driver = stack.enter_context(RedisDriver(server, port))
+        driver.warm_up()
+        return compare_dotnet_peers(driver, DOTNET_WORKLOADS["distant"], args.seconds, args.rounds)
+
+
 def compare_dotnet(server, parts, args):
     workloads = {}
     with RedisDriver(server, server.port) as driver:
@@ -198,6 +204,8 @@ def compare_dotnet(server, parts, args):
         for part in parts:
             if part == "c":
                 compare_dotnet_with_c(driver, args.seconds, args.rounds)
+            elif part == "distant":
+                workloads |= compare_distant_store(server, args)
             else:
                 workloads |= compare_dotnet_peers(
                     driver, DOTNET_WORKLOADS[part], args.seconds, args.rounds
@@ -210,9 +218,9 @@ def compare_full_semaphores(server, args):
     threads = {"DOTNET_ThreadPool_ForceMinWorkerThreads": f"{os.cpu_count() + 4:x}"}
     workloads = {}
     with contextlib.ExitStack() as stack:
-        port = delayed_port(stack, server, server.port, SEMAPHORE_ROUND_TRIP_MS)
+        port = delayed_port(stack, server, server.port, ROUND_TRIP_MS)
         for title, (clients, callers) in SEMAPHORE_WORKLOADS.items():
-            description = title, (callers, 1, 5, "semaphore", 4), ["grants_s", "max_wait_ms"]
+            description = title, (callers, 1, 5, "semaphore", 4), RATE_WAIT_AND_CPU
             with RedisDriver(server, port, str(clients), **threads) as driver:
                 workloads |= compare_dotnet_peers(driver, description, args.seconds, args.rounds)
     return workloads
@@ -257,12 +265,11 @@ def main():
         if "semaphore" in parts:
             groups["semaphore"] = compare_full_semaphores(server, args)
         if "python" in parts:
-            groups["python"] = python_peers.compare(
-                f"redis://127.0.0.1:{server.port}", args.seconds, args.rounds
-            )
+            groups["python"] = python_peers.compare(server, args.seconds, args.rounds)
     if args.save:
         for group, workloads in groups.items():
-            results.save(group, workloads, seconds=args.seconds, repeats=args.rounds)
+            versions = python_peers.VERSIONS if group == "python" else {}
+            results.save(group, workloads, seconds=args.seconds, repeats=args.rounds, **versions)
 
 
 if __name__ == "__main__":

@@ -79,7 +79,6 @@ GROUPS = {
     "held": "Held",
 }
 FEATURES = "features"  # not in GROUPS, because most of its baselines are not peers
-OLDER = "older_pawl"  # the group for peers whose drivers the other runs lack
 LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
     "Grants/s": ["grants_s", "sales_s"],
     "Longest wait": ["max_wait_ms", "total_ms"],
@@ -89,7 +88,6 @@ LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
 TIE = 1.05
 HOT = "Hot lock, 1 ms critical section"
 WEB_WITHOUT_WORK = "`[Lock]`, 64 connections, no work"
-FROZEN_NODE = "Redlock: One caller, one node frozen"
 PANELS = [  # workload of the group "dotnet", column, subtitle
     ("One caller", "grants_s", "Grants per second; more is better"),
     ("64 callers, 64 locks", "grants_s", "Grants per second; more is better"),
@@ -129,7 +127,7 @@ def cell(samples, column):
     return f"{figure(samples, column):,.0f}"
 
 
-def short_cell(samples: Samples) -> str:
+def short_cell(samples: Samples, shows_cpu: bool) -> str:
     """Return the main figures of one library's samples."""
     if not samples:
         return ""
@@ -141,8 +139,11 @@ def short_cell(samples: Samples) -> str:
         return f"{cell(samples, 'client_ms')} + {cell(samples, 'server_ms')}"
     if rates := values_of(samples, "grants_s"):
         text = f"{median(rates):,.0f} ±{(max(rates) - min(rates)) / 2 / (median(rates) or 1):.0%}"
-        wait_ms = cell(samples, "max_wait_ms")
-        return f"{text} ({wait_ms} ms)" if wait_ms else text
+        notes = [f"{wait_ms} ms"] if (wait_ms := cell(samples, "max_wait_ms")) else []
+        if shows_cpu:
+            cpu_us = [cell(samples, column) for column in ("client_us", "server_us")]
+            notes.append(f"{'+'.join(filter(None, cpu_us))} µs")
+        return f"{text} ({', '.join(notes)})" if notes else text
     return f"{cell(samples, 'total_ms') or cell(samples, 'handoff_ms')} ms"
 
 
@@ -161,11 +162,11 @@ def table(workload, candidates):
     return figures_table([workload, *map(COLUMNS.get, columns)], rows)
 
 
-def comparison(workloads: Workloads, title: str = "Grants/s") -> str:
+def comparison(workloads: Workloads, title: str = "Grants/s", shows_cpu: bool = False) -> str:
     """Return a table with a row for each workload and a column for each library."""
     libraries = list(dict.fromkeys(name for row in workloads.values() for name in row))
     rows = [
-        [workload, *(short_cell(candidates.get(name, [])) for name in libraries)]
+        [workload, *(short_cell(candidates.get(name, []), shows_cpu) for name in libraries)]
         for workload, candidates in workloads.items()
     ]
     return figures_table([title, *libraries], rows)
@@ -188,9 +189,9 @@ def tables(run):
     return captioned("\n\n".join(table(*item) for item in run["workloads"].items()), run)
 
 
-def compared(*runs: Run, title: str = "Grants/s") -> str:
+def compared(*runs: Run, title: str = "Grants/s", shows_cpu: bool = False) -> str:
     workloads = {name: row for run in runs for name, row in run["workloads"].items()}
-    return captioned(comparison(workloads, title), *runs)
+    return captioned(comparison(workloads, title, shows_cpu), *runs)
 
 
 def worst_of_overload(rows):
@@ -289,20 +290,13 @@ def prose_figures(runs: dict[str, Run]) -> dict[str, str]:
         name: figure(samples, "max_wait_ms")
         for name, samples in runs["dotnet"]["workloads"][HOT].items()
     }
-    older = runs[OLDER]["workloads"]
-    redisson_ratios = [
-        figure(row["pawl"], "grants_s") / figure(row["redisson"], "grants_s")
-        for row in older.values()
-        if values_of(row.get("redisson", []), "grants_s")
-    ]
     return {
         "hot_lock_rates": f"{min(rates):.0f} to {max(rates):.0f}",
         "web_percent": f"{100 * web_ratio:.0f}",
         "pawl_wait_ms": f"{waits_ms.pop('pawl'):,.0f}",
         "peer_wait_ms": f"{min(waits_ms.values()):,.0f}",
-        "times_redisson": f"{min(redisson_ratios):.1f} to {max(redisson_ratios):.1f}",
-        "redisson_granted_twice": cell(older["Lost write"]["redisson"], "granted_twice"),
-        "redsync_frozen": f"{figure(older[FROZEN_NODE]['redsync'], 'grants_s'):,.0f}",
+        "python_version": runs["python"]["python"],
+        "python_peer": runs["python"]["peer"],
     }
 
 
@@ -346,8 +340,7 @@ def sections(runs: dict[str, Run]) -> dict[str, str]:
     }
     return {
         "losses": losses(current),
-        "older_losses": captioned(losses(runs[OLDER]["workloads"]), runs[OLDER]),
-        "dotnet": compared(runs["dotnet"], runs["semaphore"]),
+        "dotnet": compared(runs["dotnet"], runs["semaphore"], shows_cpu=True),
         "flash_sale": flash_sale_table(runs["flash_sale"]),
         "shop": shop_table(runs["shop"]),
         "topologies": topologies_table(runs["topologies"]),
@@ -355,7 +348,8 @@ def sections(runs: dict[str, Run]) -> dict[str, str]:
         "redlock_and_files": stores_table({"Redlock": [runs["redlock"]], "files": [runs["files"]]}),
         "features": captioned(features_table(runs[FEATURES]["workloads"]), runs[FEATURES]),
         "held": compared(runs["held"], title="Client + server CPU, ms"),
-        **{group: compared(runs[group]) for group in ("web", "python", "postgresql", "redis")},
+        **{group: compared(runs[group], shows_cpu=True) for group in ("web", "python")},
+        **{group: compared(runs[group]) for group in ("postgresql", "redis")},
         **{group: tables(runs[group]) for group in ("instructions", "failover", "overload")},
     }
 
@@ -472,10 +466,7 @@ def readme_chart(run):
 
 
 def main():
-    runs = {
-        group: results.load(results.FOLDER / f"{group}.json")
-        for group in (*GROUPS, OLDER, FEATURES)
-    }
+    runs = {group: results.load(results.FOLDER / f"{group}.json") for group in (*GROUPS, FEATURES)}
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("groups", nargs="*", help=f"any of {', '.join(runs)}")
     groups = parser.parse_args().groups

@@ -42,9 +42,9 @@ function request()
     n = n + 1
     return wrk.format(nil, wrk.path .. n)
 end
-function done(summary)
+function done(summary, latency)
     local errors = summary.errors
-    print(summary.requests, summary.duration,
+    print(summary.requests, summary.duration, latency.max,
           errors.status + errors.connect + errors.read + errors.write + errors.timeout)
 end
 """
@@ -80,12 +80,12 @@ class Application(Member):
             ["wrk", "-t1", f"-c{connections}", f"-d{seconds}", "-T10", "-s", self.script, url],
             text=True,
         )
-        requests, duration_us, errors = map(int, output.splitlines()[-1].split())
+        requests, duration_us, longest_us, errors = map(int, output.splitlines()[-1].split())
         if errors:
             sys.exit(f"{errors} requests to {action} failed:\n{output}")
         costs = {name: (total - before[name]) / requests for name, total in self.totals().items()}
-        figures = {"grants_s": requests * 1e6 / duration_us, **costs}
-        return {name: round(value, 1) for name, value in figures.items()}
+        figures = {"grants_s": requests * 1e6 / duration_us, "max_wait_ms": longest_us / 1000}
+        return {name: round(value, 1) for name, value in (figures | costs).items()}
 
 
 def compare(application, title, args):
