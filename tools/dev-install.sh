@@ -220,13 +220,34 @@ install_conda()
     touch "$prefix/.complete"
 }
 
-# install_lint_tool NAME VERSION: put that version of the tool in PATH. Without micromamba nothing
-# is installed, and lint skips the check unless PATH or the cache already has the right version.
+can_install_conda()
+{
+    command -v micromamba >/dev/null || [ -e "$(conda_prefix "$1")/.complete" ]
+}
+
+# install_npm PACKAGE@VERSION PROGRAM: add the package to a cached environment with Node.js, and set
+# prefix to its folder.
+install_npm()
+{
+    install_conda nodejs-26 nodejs=26
+    ! PATH=$prefix/bin "$2" --version 2>/dev/null | grep -Fqw "${1##*@}" || return 0
+    say "installing $1 in $prefix"
+    logged env PATH="$prefix/bin:$PATH" npm install --global --prefix "$prefix" --ignore-scripts "$1" ||
+        fail "npm failed; see $top/install.log"
+}
+
+# install_lint_tool NAME VERSION [NPM_PACKAGE]: put that version of the tool in PATH. Without
+# micromamba nothing is installed, and lint skips the check unless PATH or the cache has the tool.
 install_lint_tool()
 {
     ! "$1" --version 2>/dev/null | grep -Fqw "$2" || return 0
-    command -v micromamba >/dev/null || [ -e "$(conda_prefix "$1-$2")/.complete" ] || return 0
-    install_conda "$1-$2" "$1==$2"
+    if [ $# -eq 3 ]; then
+        can_install_conda nodejs-26 || return 0
+        install_npm "$3@$2" "$1"
+    else
+        can_install_conda "$1-$2" || return 0
+        install_conda "$1-$2" "$1==$2"
+    fi
     # The environment may also have a python3, which must not hide Debian's.
     export PATH="/usr/bin:$prefix/bin:$PATH"
 }
@@ -238,10 +259,11 @@ lint_version()
 }
 
 # Debian packages neither ruff nor Prettier, and has clang-format 14 only up to Debian 12.
+# Prettier and Biome come from npm, where their makers publish them first.
 install_formatters()
 {
     install_lint_tool ruff "$(sed -n 's/^required-version = "==\(.*\)"$/\1/p' "$top/ruff.toml")"
-    install_lint_tool prettier "$(lint_version PRETTIER)"
+    install_lint_tool prettier "$(lint_version PRETTIER)" prettier
     command -v clang-format-14 >/dev/null || install_lint_tool clang-format-14 14.0.6
 }
 
@@ -249,7 +271,7 @@ install_linters()
 {
     install_formatters
     install_lint_tool actionlint "$(lint_version ACTIONLINT)"
-    install_lint_tool biome "$(lint_version BIOME)"
+    install_lint_tool biome "$(lint_version BIOME)" @biomejs/biome
 }
 
 # require_dotnet COMMAND: set dotnet to a program that has the SDK.

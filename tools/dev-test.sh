@@ -112,7 +112,8 @@ run_pytest()
 }
 
 # The recovery rules depend on how each server reports restarts, flushes and evictions. ./dev test
-# runs these tests on the system's server, which is Redis 7 on Debian 12.
+# runs these tests on the system's server, which is Redis 7 on Debian 12. Likewise, Debian 12 has
+# only Django 3.2 and SQLAlchemy 1.4 for the tests of transactions.
 test_servers()
 {
     build_for_tests slow
@@ -122,9 +123,14 @@ test_servers()
         export PAWL_REDIS_SERVER="$prefix/bin/${server%=*}"
         (run_pytest "$build" --all backends/redis/test_default_recovery.py \
             backends/redis/test_recovery_evidence.py backends/redis/test_eviction.py \
-            backends/redis/scripts/test_recovery_scripts.py bindings/python/test_kept_holds.py "$@") ||
+            backends/redis/scripts/test_recovery_scripts.py bindings/python/test_kept_holds.py \
+            backends/cluster/test_marker_copies.py "$@") ||
             status=1
     done
+    install_conda orms-django-6-sqlalchemy-2.1 django=6 sqlalchemy=2.1 asyncpg \
+        djangorestframework fastapi greenlet httpx mysqlclient psycopg2 pytest redis-py
+    export PAWL_TEST_PYTHON="$prefix/bin/python"
+    (run_pytest "$build" --all bindings/python/test_transactions.py "$@") || status=1
     return "$status"
 }
 

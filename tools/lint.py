@@ -34,8 +34,8 @@ EXEMPT_LIST = Path("tools/lint-exempt.txt")
 CLANG_FORMAT_VERSION = 14
 # ./dev reads these lines to install the same versions.
 ACTIONLINT_VERSION = "1.7.12"
-BIOME_VERSION = "2.4.10"
-PRETTIER_VERSION = "3.8.1"
+BIOME_VERSION = "2.6.13"
+PRETTIER_VERSION = "3.10.3"
 
 
 def files(*patterns):

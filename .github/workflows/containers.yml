@@ -11,7 +11,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 45
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Give the scripts Windows line endings
         run: git ls-files -z dev '*.sh' '*.py' '*.lua' '*.list' | xargs -0 sed -i 's/$/\r/'
       - run: docker build --target packages --output packages .
@@ -30,7 +30,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: docker compose up --build --wait
       - name: Use the services
         run: |

@@ -29,11 +29,11 @@ jobs:
       PAWL_REQUIRE_FAULTS: "1"
     steps:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
-      - uses: actions/checkout@v4
-      - uses: actions/setup-dotnet@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-dotnet@v6
         with:
           global-json-file: global.json
-      - uses: mamba-org/setup-micromamba@v2 # ./dev lint installs actionlint and other tools
+      - uses: mamba-org/setup-micromamba@v3 # ./dev lint installs actionlint and other tools
         if: matrix.image == 'debian:12'
       - run: ./dev lint
         if: matrix.image == 'debian:12'
@@ -54,5 +54,5 @@ jobs:
       matrix:
         sanitizer: [address, thread]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: ./dev sanitize ${{ matrix.sanitizer }}

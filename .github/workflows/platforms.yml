@@ -19,14 +19,14 @@ jobs:
         target: [linux-x64, linux-arm64, linux-musl-x64, linux-musl-arm64, win-x64, osx-arm64, osx-x64]
     steps:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/cache@v4
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/cache@v6
         with:
           path: ~/.cache/pawl
           key: dist-${{ matrix.target }}-${{ hashFiles('tools/dist/**') }}
       - run: ./dev dist ${{ matrix.target }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: built-${{ matrix.target }}
           overwrite: true
@@ -61,16 +61,16 @@ jobs:
       run:
         shell: bash
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           pattern: built-${{ matrix.system }}-*
           merge-multiple: true
           path: build-dist
-      - uses: actions/setup-dotnet@v4
+      - uses: actions/setup-dotnet@v6
         with:
           global-json-file: global.json
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.12"
       - name: Install cmocka and Redis, which starts as a service
@@ -119,7 +119,7 @@ jobs:
               time.sleep(5)
               handle.check()
           PYTHON
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: passed-${{ matrix.system }}
           overwrite: true
@@ -136,12 +136,12 @@ jobs:
       PAWL_REQUIRE_DOTNET: "1"
     steps:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
-      - uses: actions/checkout@v4
-      - uses: actions/setup-dotnet@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-dotnet@v6
         with:
           global-json-file: global.json
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/download-artifact@v4
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/download-artifact@v8
         with:
           pattern: passed-*
           merge-multiple: true
@@ -151,7 +151,7 @@ jobs:
       - run: ./dev dist --pack
         env:
           PAWL_SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: packages
           overwrite: true

@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 5
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: The tag must name the version
         run: |
           version=$(sed -n 's/^#define PAWL_VERSION "\(.*\)"$/\1/p' include/pawl.h)
@@ -44,8 +44,8 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: packages
@@ -65,7 +65,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: packages
@@ -86,7 +86,7 @@ jobs:
     permissions:
       id-token: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           name: packages
           path: packages
@@ -106,13 +106,13 @@ jobs:
     env:
       IMAGE: ${{ vars.CONTAINER_IMAGE }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: docker login "${IMAGE%%/*}" --username "$USERNAME" --password-stdin <<<"$TOKEN"
         env:
           USERNAME: ${{ vars.CONTAINER_USER }}
           TOKEN: ${{ secrets.CONTAINER_TOKEN }}
-      - uses: docker/setup-qemu-action@v3
-      - uses: docker/setup-buildx-action@v3
+      - uses: docker/setup-qemu-action@v4
+      - uses: docker/setup-buildx-action@v4
       - run: |
           docker buildx build --push --platform linux/amd64,linux/arm64 \
             --tag "$IMAGE:${GITHUB_REF_NAME#v}" --tag "$IMAGE:latest" .

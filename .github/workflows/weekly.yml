@@ -51,8 +51,8 @@ jobs:
             run: ./dev accounts
     steps:
       - run: apt-get update && apt-get install -y ca-certificates curl git
-      - uses: actions/checkout@v4
-      - uses: actions/setup-dotnet@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-dotnet@v6
         with:
           global-json-file: global.json
       - run: ${{ matrix.run }}
@@ -76,7 +76,7 @@ jobs:
       run:
         working-directory: 我的 项目 # a user's path can have spaces, and need not be ASCII
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           path: 我的 项目
       - run: ./dev run --detach && examples/orders/verify.sh --port 5000 --logs .run && ./dev stop
@@ -96,7 +96,7 @@ jobs:
           dnf install -y epel-release
           dnf install -y --enablerepo=crb findutils gcc git meson util-linux hiredis-devel \
             jansson-devel libmicrohttpd-devel libpq-devel openssl-devel sqlite-devel
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: ./dev build --no-tests && meson install -C build --no-rebuild
       - run: pawl run --url file:///tmp/locks job -- pawl-dashboard --version
 
@@ -115,8 +115,8 @@ jobs:
       PAWL_REDIS_SERVER: /opt/server/bin/${{ matrix.server }}
     steps:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
       - run: micromamba create -y -p /opt/server -c conda-forge ${{ matrix.server }}
       - run: ./dev test --all backends conformance faults -k 'redis or sentinel or cluster or redlock'
       - run: ./dev test --all programs/dashboard/test_critical_alerts.py
@@ -133,8 +133,8 @@ jobs:
       PKG_CONFIG_PATH: /opt/openssl/lib/pkgconfig
     steps:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
       - run: micromamba create -y -p /opt/openssl -c conda-forge openssl=4
       - run: ./dev build && ldd build/lib/libpawl.so.0 | grep libssl.so.4
       - run: ./dev test --all unit platform conformance backends/postgresql programs/cli/test_tls.py
@@ -149,8 +149,8 @@ jobs:
     timeout-minutes: 30
     steps:
       - run: apt-get update && apt-get install -y bzip2 ca-certificates curl git
-      - uses: actions/checkout@v4
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/checkout@v7
+      - uses: mamba-org/setup-micromamba@v3
       - run: micromamba create -y -p /opt/python -c conda-forge python pytest pytest-timeout pytest-xdist redis-py
       - run: ./dev install test && ./dev build --no-tests
       - run: |
@@ -164,8 +164,8 @@ jobs:
     timeout-minutes: 60
     steps:
       - run: apt-get update && apt-get install -y ca-certificates curl git
-      - uses: actions/checkout@v4
-      - uses: actions/setup-dotnet@v4
+      - uses: actions/checkout@v7
+      - uses: actions/setup-dotnet@v6
         with:
           global-json-file: global.json
       - name: Install the newest runtime of each channel
