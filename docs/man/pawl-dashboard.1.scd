@@ -13,10 +13,11 @@ pawl-dashboard [--url URL] [--port N] [OPTION...]
 The page shows locks, holders, wait queues and the store checks of
 *pawl-doctor*(1).
 
-The store is scanned only while there are requests. After a scan, the dashboard
-pauses for *--interval* or 20 times the duration of a scan, whichever is longer.
-That duration is the shorter one of the last two scans.
-The store checks run once a minute, or as *--check-interval* says.
+The store is read only while there are requests. Once per *--interval*, the
+dashboard reads one lock to detect an outage, or retries a failure. After a scan,
+it pauses for 20 times as long, but at most twice the previous pause plus 1 s.
+A lock that is acquired and released between two scans does not appear.
+The store checks run at *--check-interval*, and after an outage or a reconnect.
 
 Without a token, a Host header other than loopback is rejected, which prevents
 DNS rebinding.
@@ -33,7 +34,7 @@ DNS rebinding.
 	The first line is the bearer token: 16 to 256 ASCII characters, no spaces.
 
 *--interval TIME*
-	Shortest time between two scans, at least 100ms. Default: 1s.
+	Shortest time between two reads, at least 100ms. Default: 1s.
 
 *--check-interval TIME*
 	Time between two runs of the store checks, at least 100ms. Default: 1m.
@@ -51,18 +52,20 @@ the dashboard reads, named with *--config*, may also set the options above.
 # JSON API
 
 *GET /api/locks* returns {store, prefix, pattern, traces, break_variables, age_ms,
-truncated, may_miss_shards, n_unreadable, totals, matched, locks}, in the order of
-the page. If no lock was found, traces says whether pawl has left any data under
+next_scan_ms, truncated, may_miss_shards, n_unreadable, totals, matched, locks}, in the order of
+the page. age_ms counts from the start of the scan. If no lock was found, traces says whether pawl has left any data under
 the prefix: found, none or unknown. truncated means
 that locks may be missing, because of *--max-keys* or, with may_miss_shards,
 because of a sharding proxy. n_unreadable counts the locks that
 are left out because their format is unknown. Each lock has name, state, mode,
 limit, n_holders, n_waiters, and its first 100 holders and waiters. Their fields
 follow struct pawl_owner_info in pawl_admin.h. A holder also has state and
-break_command, which needs the environment variables in break_variables. Names are escaped as in *pawl-ls*(1). The parameters are:
+break_command, which needs the environment variables in break_variables. Once
+revoked, break_now_command adds *--now*. Names are escaped as in *pawl-ls*(1). The parameters are:
 
 *q*
-	Part of a name, holder or host. Case is ignored.
+	Part of a name, label, host or process id, or a key with its prefix. Case
+	and stray spaces are ignored. An exact name comes first.
 
 *name*
 	One exact name, in its escaped form.
@@ -73,7 +76,7 @@ break_command, which needs the environment variables in break_variables. Names a
 *offset*, *limit*
 	Paging. The limit is 100 by default and at most 10000.
 
-*GET /api/doctor* returns {worst, findings}. If the store cannot be read, both
+*GET /api/doctor* returns {worst, age_ms, findings}. If the store cannot be read, both
 routes return status 503 with the reason, never an empty list. A missing lock
 folder is such an error for */api/locks*.
 
@@ -83,7 +86,7 @@ folder is such an error for */api/locks*.
 an outage.
 
 *pawl_store_up*, *pawl_store_scan_seconds*
-	Whether the last scan reached the store, and its duration.
+	Whether the store replies, and the duration of the last scan.
 
 *pawl_store_scan_denied*
 	1 if the scan lacked a permission. The store then counts as up, and its

@@ -50,8 +50,9 @@ the running commands that it has started after pawl hold are stopped.
 
 # NOTES
 
-If pawl hold itself is terminated, PID continues and the lock is left to expire. pawl hold can also
-miss a process whose parent has exited, and cannot stop another user's. Prefer pawl run where possible.
+If pawl hold itself is terminated, it sends SIGTERM to PID and its descendants, and releases the lock
+when they have exited. After SIGKILL, or with --no-stop, PID continues and the lock expires. pawl hold
+can miss a process whose parent has exited, and cannot stop another user's. Prefer pawl run where possible.
 
 The exit code is 1 if PID exits before the lock is acquired. Reentry does not extend the maximum
 hold. Each line of a Makefile recipe has its own shell, so the lock ends with that line.

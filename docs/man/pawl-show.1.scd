@@ -12,6 +12,7 @@ pawl show [OPTION...] NAME
 
 Show a lock's holder, fencing token, lease, renewal status and wait queue.
 If several processes share the holder's owner, one that renews the lock is shown.
+If only an ended job's background processes hold the lock, the field leftovers names them.
 More callers can be waiting inside the processes that are in that queue.
 The exit code is 1 if the lock is free.
 
