@@ -19,6 +19,7 @@
 #include "common/options.h"
 #include "output/format.h"
 #include "output/message.h"
+#include "run/context.h"
 #include "run/lease_watch.h"
 #include "run/watched.h"
 #include "sys/process.h"
@@ -271,6 +272,13 @@ static int hold_until_exit(struct hold_command *h)
     return code;
 }
 
+static bool reenters_enclosing_run(const struct hold_command *h)
+{
+    const char *outer_owner = job_outer_owner(&h->args);
+
+    return outer_owner != NULL && h->args.owner != NULL && strcmp(outer_owner, h->args.owner) == 0;
+}
+
 /* Forks for --background, and returns only in the child. The parent waits until the child has the
  * lock or has failed, and exits with the code that the child sends. */
 static void fork_background(struct hold_command *h)
@@ -289,7 +297,9 @@ static void fork_background(struct hold_command *h)
     }
     close(status_pipe[0]);
     h->status_fd = status_pipe[1];
-    (void)setsid();
+    /* pawl run does not wait for a process that has left the session (run/leftovers.h). If this
+     * process holds that run's lock too, the run would exit while its lock is still held. */
+    (void)(reenters_enclosing_run(h) ? setpgid(0, 0) : setsid());
 }
 
 /* Sends the exit code @code to the waiting parent. Then closes the inherited pipes and other

@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import subprocess
 import sys
 from pathlib import Path
 
@@ -132,6 +133,20 @@ def test_daemon_frees_the_lock_and_keeps_running(redis, tmp_path, ending):
         assert alive(pid)
         os.kill(pid, signal.SIGKILL)
     assert pawl(redis, "--json", "ls", code=0).out.strip() == "[]"
+
+
+@pytest.mark.parametrize("name", ["k", "other"])
+def test_background_hold_is_work_only_if_it_reenters_the_lock(redis, name):
+    owner = '--owner "$PAWL_OWNER"' if name == "k" else ""
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as watched:
+        line = f"{PAWL} hold --background --for-pid {watched.pid} {owner} {name} 2>/dev/null"
+        with started(redis, "run", "k", "--", "sh", "-c", line) as run:
+            if name == "k":
+                assert b"holding the lock" in run.stderr.readline()
+                watched.stdin.close()
+            assert run.wait(10) == 0
+            assert run.stderr.read() == b""
+            assert not held(redis)
 
 
 @pytest.mark.parametrize("kind", ["redis", "file"])
