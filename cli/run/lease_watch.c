@@ -24,11 +24,18 @@
 
 void lease_watch_start(struct lease_watch *w, struct lock_request *request, struct pawl_lock *lock)
 {
+    int64_t lease_ms = pawl_lock_lease_ms(lock);
+    int64_t now_ns, left_ns;
+
+    /* After a stall of the store or of pawl, a grant can have only milliseconds left. Work that
+     * started then would be stopped at once, and could not be killed before the next holder starts.
+     * If the extension fails, the remaining time shows that. */
+    if (pawl_lock_remaining_ms(lock) < lease_ms / 2)
+        (void)pawl_lock_extend(lock, lease_ms);
     /* Read the clock before the remaining lease. A pause between the two reads then makes the
      * deadline earlier, and never later than the lease. */
-    int64_t now_ns = boot_ns();
-    int64_t left_ns = pawl_lock_remaining_ms(lock) * NS_PER_MS;
-
+    now_ns = boot_ns();
+    left_ns = pawl_lock_remaining_ms(lock) * NS_PER_MS;
     *w = (struct lease_watch){ .request = request,
                                .lock = lock,
                                .valid_until_ns = now_ns + left_ns,

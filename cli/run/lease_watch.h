@@ -24,7 +24,8 @@ struct lease_watch {
     bool renewal_overdue;
 };
 
-/* Starts watching @lock, which @request has acquired. */
+/* Starts watching @lock, which @request has acquired. Blocks for an extension if half of the lease
+ * has already passed. */
 void lease_watch_start(struct lease_watch *w, struct lock_request *request, struct pawl_lock *lock);
 /* Updates valid_until_ns from the remaining lease. Returns when to read the lease again. */
 int64_t lease_watch_read(struct lease_watch *w, int64_t now_ns);

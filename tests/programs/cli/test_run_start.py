@@ -64,3 +64,14 @@ def test_silent_frontend_gives_up_the_lock_and_starts_later(redis: Redis, tmp_pa
             assert not (tmp_path / "ran").exists()
         assert run.wait(10) == 0
     assert (tmp_path / "ran").exists()
+
+
+def test_job_that_starts_late_gets_a_full_lease(redis):
+    handle = pawl(redis, "acquire", "--lease", "1m", "k", code=0).out.strip()
+    options = ("--no-renew", "--lease", "6s", "--grace", "0")
+    with started(redis, "run", *options, "k", "--", "sleep", "3") as run:
+        await_true(lambda: queued(redis), "a waiter")
+        with without_cpu(run.pid):
+            pawl(redis, "release", "k", handle, code=0)
+            await_true(lambda: redis("PTTL", "k") < 2800, "the end of half the lease")
+        assert run.wait(20) == 0, run.stderr.read()
