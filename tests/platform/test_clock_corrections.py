@@ -12,6 +12,12 @@ from wall_clock import CORRECTIONS, WallClock
 
 N_STEPS = 5  # They span two renewals of the default lease.
 STEP_INTERVAL_S = 5
+EXPECTED_WARNINGS = {
+    # After a step, a renewal must wait for the next poll of the sentinels.
+    "sentinel": "renewal of",
+    # In a container, the first acquire causes this. Another thread logs it, possibly much later.
+    "file": "private file system",
+}
 
 
 @pytest.mark.slow
@@ -40,5 +46,5 @@ def test_corrected_clock_aborts_no_work(store_name, tmp_path, capfd):
         for holder in holders.values():
             assert holder.release("long") == "PAWL_OK"
         warnings = capfd.readouterr().err.splitlines()
-    # After a step, a renewal must wait for the next poll of the sentinels.
-    assert [line for line in warnings if store_name != "sentinel" or "renewal of" not in line] == []
+    expected = EXPECTED_WARNINGS.get(store_name)
+    assert [line for line in warnings if expected is None or expected not in line] == []
