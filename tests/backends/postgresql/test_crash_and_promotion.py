@@ -85,7 +85,7 @@ def test_dump_that_is_restored_on_the_same_server_begins_an_epoch(server, actor)
 
 @pytest.mark.slow
 def test_dump_that_is_restored_on_another_server_begins_a_recovery(start, actor):
-    old, new = start(), start()
+    old, new = start(), start(is_copy=False)
     actor(old.url).hold("a", key="other")
     old.run("pg_dump", "--format=custom", "--file", old.home / "pawl.dump", old.url)
     new.run("pg_restore", "--dbname", new.url, old.home / "pawl.dump")

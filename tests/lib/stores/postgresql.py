@@ -9,6 +9,7 @@ import pwd
 import secrets
 import shutil
 import signal
+import subprocess
 import tempfile
 from pathlib import Path
 
@@ -27,6 +28,9 @@ from stores.base import (
 )
 from stores.redis import make_certificates
 
+# A temporary folder with the result of initdb, for each folder of programs that this process uses.
+_templates = {}
+
 
 def programs_folder():
     require_backend("postgresql")
@@ -37,6 +41,11 @@ def programs_folder():
     )
     require_version("PostgreSQL", (12, 0), folder / "postgres", "--version")
     return folder
+
+
+def copy_files(source, target):
+    """Unlike shutil, cp keeps the owner."""
+    subprocess.run(["cp", "-a", f"{source}/data", f"{source}/password", target], check=True)
 
 
 class Server(Member):
@@ -150,12 +159,14 @@ class PostgreSQL(Store):
     """pooler:     the URL leads to a PgBouncer in front of each server.
     n_standbys: asynchronous ones, unless the settings say otherwise. The URL lists them.
     settings:   server parameters.
+    is_copy:    save the second that initdb takes. Copies share one system identifier and password.
     """
 
     pooled_database = "*"
 
-    def __init__(self, folder=None, pooler=False, n_standbys=0, settings=None):
+    def __init__(self, folder=None, pooler=False, n_standbys=0, settings=None, is_copy=True):
         super().__init__(folder)
+        self.is_copy = is_copy and self.temporary
         self.has_pooler, self.n_standbys, self.settings = pooler, n_standbys, settings or {}
 
     def configure(self):
@@ -165,7 +176,9 @@ class PostgreSQL(Store):
         if os.getuid() == 0:
             self._use_unprivileged_account()
         data, password = self.home / "data", self.home / "password"
-        if not data.exists():
+        if self.is_copy and self.programs in _templates:
+            copy_files(_templates[self.programs].name, self.home)
+        elif not data.exists():
             self.home.chmod(0o700)
             password.write_text(secrets.token_hex(16))
             password.chmod(0o644)
@@ -180,6 +193,10 @@ class PostgreSQL(Store):
                 "--no-locale",
                 "--wal-segsize=1",
             )
+            if self.is_copy:
+                template = tempfile.TemporaryDirectory(prefix="pawl-test-")
+                copy_files(self.home, template.name)
+                _templates.setdefault(self.programs, template)
         self.password = password.read_text()
         self.servers = [
             Server(self, "data"),
