@@ -122,25 +122,20 @@ static bool is_at_front(const struct job *job)
 
     for (size_t i = 0; i < world.queue_len; i++) {
         const struct pawli_entry *entry = &world.queue[i];
-        struct pawli_record record;
 
         if (i > 0 && (first->mode == PAWL_MODE_EXCLUSIVE || entry->mode != first->mode ||
                       i == (size_t)first->limit))
             return false;
-        if (pawli_record_parse(entry->value, &record) &&
-            pawli_record_has_hold(&record, job->hold.id))
-            return !record.revoked || job->state == HOLDING;
+        if (pawli_record_has_hold(&world.records[i], job->hold.id))
+            return !world.records[i].revoked || job->state == HOLDING;
     }
     return false;
 }
 
 static bool is_listed(const struct pawli_hold *hold)
 {
-    struct pawli_record record;
-
     for (size_t i = 0; i < world.queue_len; i++)
-        if (pawli_record_parse(world.queue[i].value, &record) &&
-            pawli_record_has_hold(&record, hold->id))
+        if (pawli_record_has_hold(&world.records[i], hold->id))
             return true;
     return false;
 }
@@ -149,9 +144,10 @@ static bool is_listed(const struct pawli_hold *hold)
 static const struct pawli_entry *find_entry(uint64_t token, struct pawli_record *ret_record)
 {
     for (size_t i = 0; i < world.queue_len; i++)
-        if ((uint64_t)world.queue[i].created == token &&
-            pawli_record_parse(world.queue[i].value, ret_record))
+        if ((uint64_t)world.queue[i].created == token && world.records[i].holds != NULL) {
+            *ret_record = world.records[i];
             return &world.queue[i];
+        }
     return NULL;
 }
 

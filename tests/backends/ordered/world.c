@@ -252,6 +252,9 @@ static void observe(void)
         return;
     world.queue = (struct pawli_entry *)list.entries;
     world.queue_len = list.n_entries;
+    world.records = world_alloc(world.queue_len * sizeof *world.records);
+    for (size_t i = 0; i < world.queue_len; i++)
+        (void)pawli_record_parse(world.queue[i].value, &world.records[i]);
     server.revision++;
     for (struct watcher **at = &server.watchers, *watcher; (watcher = *at) != NULL;) {
         bool whole_queue = watcher->watch != NULL && watcher->watch->entry.key[0] == '\0';

@@ -4,6 +4,7 @@
 #define TESTS_BACKENDS_ORDERED_WORLD_H
 
 #include "backend/ordered/recipe.h"
+#include "backend/ordered/record.h"
 #include "sim/rng.h"
 
 #define MS PAWLI_NS_PER_MS
@@ -94,6 +95,8 @@ struct world {
     struct pawli_name *name;
     struct pawli_entry *queue;
     size_t queue_len;
+    /* The parsed values of `queue`. If a value is not a record, its `holds` is NULL. */
+    struct pawli_record *records;
     /* Like an open transaction on PostgreSQL: removing the entry with this creation revision only
      * ends it. It keeps its place until world_delete(). */
     int64_t checked_entry;
