@@ -31,8 +31,10 @@ public sealed partial class AnalyzerTests
     {
         var compilation = CSharpCompilation.Create("Sample", [CSharpSyntaxTree.ParseText(Usings + code)], References,
             new(OutputKind.DynamicallyLinkedLibrary));
-        Assert.DoesNotContain(compilation.GetDiagnostics(), problem => problem.Severity == DiagnosticSeverity.Error);
-        return await compilation.WithAnalyzers([.. Analyzers], options).GetAnalyzerDiagnosticsAsync();
+        var isOfCompiler = (await compilation.WithAnalyzers([.. Analyzers], options).GetAllDiagnosticsAsync())
+            .ToLookup(problem => problem.Id.StartsWith("CS", StringComparison.Ordinal));
+        Assert.DoesNotContain(isOfCompiler[true], problem => problem.Severity == DiagnosticSeverity.Error);
+        return [.. isOfCompiler[false]];
     }
 
     private static Task<IReadOnlyList<Diagnostic>> AnalyzeLoopAsync(string body) => AnalyzeAsync($$"""
