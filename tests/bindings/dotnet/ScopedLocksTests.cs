@@ -167,7 +167,10 @@ public sealed class ScopedLocksTests : IDisposable
     {
         await using var scope = services.CreateAsyncScope();
         LockRequest once = new("k") { MinHold = Long / 2 };
-        Assert.Equal((true, false), await Store.TryRunAsync(once, _ => Store.RunAsync(once, _ => Task.FromResult(false))));
+        Task<(bool, bool)> NestAsync(LockRequest request) => Store.TryRunAsync(request, _ => Store.RunAsync(request, _ => Task.FromResult(false)));
+        // Without a timeout, the callers have 250 ms to reach their await. On a busy machine, compiling them takes longer.
+        await NestAsync(new("warm-up"));
+        Assert.Equal((true, false), await NestAsync(once));
         Assert.Equal((false, 0), await Store.TryRunAsync(once, _ => Task.FromResult(1)));
         await Assert.ThrowsAsync<LockBusyException>(() => Store.RunAsync(once, _ => Task.CompletedTask));
         await Assert.ThrowsAsync<LockBusyException>(() => scope.Locks.HoldAsync(once));
