@@ -2,6 +2,7 @@
 
 import ctypes
 import email
+import os
 import re
 import shutil
 import subprocess
@@ -106,6 +107,7 @@ def test_pip_builds_and_installs_without_an_index(redis, tmp_path, origin):
     subprocess.run(
         [venv / "bin/pip", "install", "--no-index", "--no-cache-dir", requirement],
         cwd=source,
+        env={**os.environ, "CFLAGS": "-O0"},  # a third of the time
         check=True,
     )
     shutil.rmtree(source)
