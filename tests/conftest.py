@@ -16,6 +16,7 @@ import pytest
 # pytest has the setting "pythonpath" only since version 7.
 sys.path[:0] = [str(Path(__file__).parents[1] / folder) for folder in ("tests/lib", "tools")]
 
+import dotnet_sdk
 import native
 import setup_step
 import stores
@@ -25,6 +26,7 @@ from pawl_cli import Job
 from stores.redis import RedisServer, server_version
 
 os.environ.update(PAWL_SOURCE=SOURCE, PAWL_BUILD=BUILD)
+os.environ.update(dotnet_sdk.LESS_JIT)
 # On a busy disk, the four syncs of an acquire and its first renewal outlast a short lease.
 os.environ["ETCD_UNSAFE_NO_FSYNC"] = "true"
 # It only ends a hung test. Many slow tests run a compiler, which takes minutes on a busy machine.
@@ -82,10 +84,12 @@ def job():
 
 
 def pytest_configure(config):
-    if not hasattr(config, "workerinput"):  # The workers inherit the variable.
-        failures = tempfile.TemporaryDirectory(prefix="pawl-test-")
-        config.add_cleanup(failures.cleanup)
-        os.environ[setup_step.FAILURES_VARIABLE] = failures.name
+    if not hasattr(config, "workerinput"):  # The workers inherit the variables.
+        stack = contextlib.ExitStack()
+        config.add_cleanup(stack.close)
+        failures = stack.enter_context(tempfile.TemporaryDirectory(prefix="pawl-test-"))
+        os.environ[setup_step.FAILURES_VARIABLE] = failures
+        stack.enter_context(dotnet_sdk.shared_compiler())
         # The unshare of util-linux 2.36 and 2.37 starts pytest with these signals ignored.
         signal.signal(signal.SIGINT, signal.default_int_handler)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)

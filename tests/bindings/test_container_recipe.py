@@ -50,7 +50,8 @@ def packages(tmp_path_factory):
     shutil.copytree(SOURCE, copy, ignore=outputs)
     with setup_step.running("./dev pack"):
         env = {**os.environ, **dotnet_sdk.ENVIRONMENT, **dotnet_sdk.BUILD_ENVIRONMENT}
-        output_of(copy / "dev", "pack", cwd=copy.parent, env={**env, "NuGetAudit": "false"})
+        # The build above has analyzed the same sources.
+        output_of(copy / "dev", "pack", cwd=copy.parent, env={**env, "RunAnalyzers": "false"})
     return copy / "packages"
 
 

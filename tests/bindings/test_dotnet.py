@@ -62,8 +62,7 @@ def scenario(name):
 
 @pytest.mark.parametrize("name", CLASSES)
 def test_xunit_class(name):
-    env = dotnet_sdk.BUILD_ENVIRONMENT if name == "AnalyzerTests" else {}  # They run the compiler.
-    xunit("-class", name, PAWL_LIBRARY=NO_LIBRARY if name == "MockTests" else "", **env)
+    xunit("-class", name, PAWL_LIBRARY=NO_LIBRARY if name == "MockTests" else "")
 
 
 def test_lock_excludes_and_reenters_on_every_store(store):

@@ -27,8 +27,7 @@ def test_only_the_new_file_fails_a_strict_build(tmp_path: Path) -> None:
         (root / f"{name}.cs").write_text(code)
 
     with setup_step.running("building app.csproj"), pytest.raises(AssertionError) as failure:
-        dotnet_sdk.msbuild(
-            "build", root, "-p:TreatWarningsAsErrors=true", artifacts=root / "artifacts"
-        )
+        strict = "-p:TreatWarningsAsErrors=true;EnableNETAnalyzers=true"
+        dotnet_sdk.msbuild("build", root, strict, artifacts=root / "artifacts")
     findings = re.findall(r"(\w+\.cs)\(.*?\): (\w+ CA\d+)", str(failure.value))
     assert set(findings) == {("New.cs", "error CA1305")}

@@ -46,10 +46,10 @@ def pawl_dll():
 
 
 def run(*command):
-    environment = {**dotnet_sdk.ENVIRONMENT, "PAWL_LIBRARY": f"{BUILD}/lib/libpawl.so.0"}
-    done = run_captured(
-        [*DIES_WITH_PARENT, *map(str, command)], HANG_TIMEOUT_S, env={**os.environ, **environment}
-    )
+    """Unlike other tests, these keep the JIT compiler's default settings."""
+    env = {name: value for name, value in os.environ.items() if name not in dotnet_sdk.LESS_JIT}
+    env |= {**dotnet_sdk.ENVIRONMENT, "PAWL_LIBRARY": f"{BUILD}/lib/libpawl.so.0"}
+    done = run_captured([*DIES_WITH_PARENT, *map(str, command)], HANG_TIMEOUT_S, env=env)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
 
@@ -91,7 +91,9 @@ def test_forms_in_a_trimmed_program(pawl_dll, tmp_path):
         assert check_forms(program, profiler=profiler) == (".NET 11, IL", {}), profiler
 
 
-@pytest.mark.parametrize("trimmed", ["false", "true"])
+@pytest.mark.parametrize(
+    "trimmed", ["false", pytest.param("true", marks=pytest.mark.other_version)]
+)
 def test_forms_with_runtime_async(pawl_dll, tmp_path, trimmed):
     program = publish(pawl_dll, tmp_path, f"Features=runtime-async=on;PublishTrimmed={trimmed}")
     for profiler in PROFILER_STATES:

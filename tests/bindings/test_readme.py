@@ -36,12 +36,7 @@ def test_commands_create_a_project_that_takes_the_first_lock(feed: Path, tmp_pat
         _, *arguments = (word.replace("$PWD", str(clone)) for word in shlex.split(command))
         if arguments[0] == "nuget":  # leave the user's configuration alone
             arguments += ["--configfile", str(config)]
-        env = {
-            "MSBUILDDISABLENODEREUSE": "1",
-            "UseSharedCompilation": "false",
-            "NuGetAudit": "false",
-        }
-        return dotnet_sdk.run(*arguments, cwd=clone, env=dotnet_sdk.BUILD_ENVIRONMENT | env)
+        return dotnet_sdk.run(*arguments, cwd=clone, env=dotnet_sdk.BUILD_ENVIRONMENT)
 
     dotnet_sdk.forget_packages()
     for command in block.splitlines()[1:]:

@@ -37,9 +37,6 @@ class Terminal(subprocess.Popen):
             **dotnet_sdk.ENVIRONMENT,
             **dotnet_sdk.BUILD_ENVIRONMENT,
             "PATH": f"{Path(dotnet_sdk.find()).parent}:{os.environ['PATH']}",
-            "MSBUILDDISABLENODEREUSE": "1",
-            "UseSharedCompilation": "false",
-            "NuGetAudit": "false",
         }
         with self.log.open("w") as log:
             super().__init__(

@@ -191,7 +191,7 @@ class Trial(contextlib.ExitStack):
             ],
             self.folder / f"host{number}.log",
             lambda: is_listening(port),
-            {**dotnet_sdk.ENVIRONMENT, "DOTNET_TieredPGO": "0", "DOTNET_gcServer": "0"},
+            {**dotnet_sdk.ENVIRONMENT, **dotnet_sdk.LESS_JIT, "DOTNET_gcServer": "0"},
             cwd=self.folder,
             group=FIRST_GROUP,
         )

@@ -1,5 +1,6 @@
 """Finds the .NET SDK and builds projects into the build folder."""
 
+import contextlib
 import fcntl
 import functools
 import os
@@ -19,11 +20,19 @@ import dotnet_cli
 
 ARTIFACTS = Path(BUILD, "dotnet")
 ENVIRONMENT = dotnet_cli.environment(ARTIFACTS)
-# The SDK's tools end too soon to gain from these optimizations, which cost CPU time.
-BUILD_ENVIRONMENT = {
+# By default, a program that runs for a minute spends half of its CPU time on optimizing its code.
+LESS_JIT = {
     "DOTNET_TieredPGO": "0",
-    "DOTNET_gcServer": "0",
     "DOTNET_TC_CallCountThreshold": "2000",  # in hexadecimal: recompile only the hottest methods
+}
+# No server outlives a build, except the compiler of shared_compiler().
+BUILD_ENVIRONMENT = {
+    **LESS_JIT,
+    "DOTNET_gcServer": "0",
+    "DOTNET_CLI_USE_MSBUILD_SERVER": "0",
+    "MSBUILDDISABLENODEREUSE": "1",
+    "UseRazorBuildServer": "false",
+    "NuGetAudit": "false",
 }
 NUGET_CACHE = Path(ENVIRONMENT["NUGET_PACKAGES"])
 NUGET_UNREACHABLE = "error NU1301"
@@ -55,8 +64,24 @@ def run(*arguments, env=None, **options):
     return done.stdout
 
 
+@contextlib.contextmanager
+def shared_compiler():
+    """Let all builds of child processes use one C# compiler, whose start costs more than most builds.
+
+    The first build starts it. It has its own pipe, so that it does not serve the user's other builds.
+    """
+    pipe = Path("/tmp", f"pawl-compiler-{uuid.uuid4().hex}")  # the compiler ignores TMPDIR
+    os.environ["SharedCompilationId"] = pipe.name
+    try:
+        yield
+    finally:
+        if pipe.exists():
+            server = max(Path(find()).resolve().parent.glob("sdk/11.*/Roslyn/*/VBCSCompiler.dll"))
+            run(server, "-shutdown", f"-pipename:{pipe.name}")
+
+
 def msbuild(verb, project, *arguments, artifacts=ARTIFACTS, env=None):
-    """Run `dotnet build` or `dotnet pack` without leaving a build server behind."""
+    """Run `dotnet build`, `dotnet pack` or `dotnet publish`."""
     run(
         verb,
         Path(SOURCE, project),
@@ -65,9 +90,9 @@ def msbuild(verb, project, *arguments, artifacts=ARTIFACTS, env=None):
         "--artifacts-path",
         artifacts,
         "-m:1",
-        "--disable-build-servers",
+        f"-p:UseSharedCompilation={'SharedCompilationId' in os.environ}",
         f"-p:TreatWarningsAsErrors={WARNINGS_ARE_ERRORS}",
-        "-p:NuGetAudit=false",
+        f"-p:EnableNETAnalyzers={WARNINGS_ARE_ERRORS}",  # they are slow, and report only warnings
         "-p:EnableSourceControlManagerQueries=false",
         f"-p:PawlLibrary={Path(BUILD, 'lib/libpawl.so.0').resolve()}",
         *arguments,
@@ -160,7 +185,6 @@ class Application:
     <ImplicitUsings>enable</ImplicitUsings>
     <InvariantGlobalization>true</InvariantGlobalization>
     <TreatWarningsAsErrors>true</TreatWarningsAsErrors>
-    <NuGetAudit>false</NuGetAudit>
     <RestoreAdditionalProjectSources>{feed}</RestoreAdditionalProjectSources>
   </PropertyGroup>
   <ItemGroup>{references}</ItemGroup>
@@ -168,15 +192,6 @@ class Application:
 
     def publish(self, *arguments):
         with setup_step.running(f"publishing {self.folder.name}"):
-            run(
-                "publish",
-                "-c",
-                "Release",
-                "-o",
-                self.output,
-                "--disable-build-servers",
-                *arguments,
-                cwd=self.folder,
-                env=BUILD_ENVIRONMENT,
-            )
+            options = ("-c", "Release", "-o", self.output, *arguments)
+            run("publish", *options, cwd=self.folder, env=BUILD_ENVIRONMENT)
         return self.output

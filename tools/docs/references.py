@@ -64,7 +64,9 @@ def run_docfx():
         "DOTNET_CLI_TELEMETRY_OPTOUT": "1",
         "DOTNET_NOLOGO": "1",
         "DOTNET_SYSTEM_GLOBALIZATION_INVARIANT": "1",
-        "DOTNET_TieredPGO": "0",  # docfx ends too soon to gain from it
+        # docfx ends too soon to gain from optimizing any but its hottest methods.
+        "DOTNET_TieredPGO": "0",
+        "DOTNET_TC_CallCountThreshold": "2000",
         "MSBUILDDISABLENODEREUSE": "1",
         "NuGetAudit": "false",
     }
