@@ -106,8 +106,10 @@ run_pytest()
     *' -n0 '* | *' -n 0 '*) distribution=no ;; # pytest-xdist 2 accepts no other without workers
     *) distribution=loadgroup ;;
     esac
+    # Container images often set this. Every worker and every test program would compile its modules.
+    unset PYTHONDONTWRITEBYTECODE
     # Most tests wait for timers, so several can share a CPU. loadgroup hands them out one by one.
-    isolated python3 -m pytest -q -n "${TEST_JOBS:-$((JOBS < 4 ? 4 * JOBS : 16))}" \
+    isolated python3 -m pytest -q -n "${TEST_JOBS:-$((JOBS < 4 ? 5 * JOBS : 16))}" \
         --dist "$distribution" -m "$marker" "$@" </dev/null
 }
 
@@ -116,6 +118,11 @@ run_pytest()
 # only Django 3.2 and SQLAlchemy 1.4 for the tests of transactions.
 test_servers()
 {
+    marker='not overload'
+    if [ "${1:-}" = --quick ]; then
+        marker=new_server
+        shift
+    fi
     build_for_tests slow
     status=0
     for server in redis-server=8 valkey-server=9; do
@@ -124,7 +131,7 @@ test_servers()
         (run_pytest "$build" --all backends/redis/test_default_recovery.py \
             backends/redis/test_recovery_evidence.py backends/redis/test_eviction.py \
             backends/redis/scripts/test_recovery_scripts.py bindings/python/test_kept_holds.py \
-            backends/cluster/test_marker_copies.py "$@") ||
+            backends/cluster/test_marker_copies.py -m "$marker" "$@") ||
             status=1
     done
     install_conda orms-django-6-sqlalchemy-2.1 django=6 sqlalchemy=2.1 asyncpg \

@@ -10,7 +10,7 @@ env:
   PAWL_REQUIRE_LINT: "1"
   PAWL_REQUIRE_STORES: "1"
   PAWL_WERROR: "1"
-  TEST_JOBS: "6" # as in .ci/run
+  TEST_JOBS: "8" # as in .ci/run
 
 jobs:
   tests:
@@ -33,8 +33,7 @@ jobs:
       - uses: actions/setup-dotnet@v6
         with:
           global-json-file: global.json
-      - uses: mamba-org/setup-micromamba@v3 # ./dev lint installs actionlint and other tools
-        if: matrix.image == 'debian:12'
+      - uses: mamba-org/setup-micromamba@v3 # for the lint tools and other server versions
       - run: ./dev lint
         if: matrix.image == 'debian:12'
       - run: ./dev test

@@ -110,12 +110,16 @@ def test_copy_that_was_away_does_not_hide_a_flush(cluster, is_noticed):
 
 def flush_uncounted(node):
     """Redis 7.4 and later do not count a flush whose caller disconnects before its end."""
-    node("EVAL", "for i = 1, 300000 do redis.call('SET', '{b}' .. i, i) end", 1, LOCK)
+    # One long script could block the node until the cluster marks it as failed.
+    fill = "for i = 1, 10000 do redis.call('SET', '{b}' .. ARGV[1] .. ':' .. i, i) end"
+    for batch in range(30):
+        node("EVAL", fill, 1, LOCK, batch)
     with node.client() as connection:
         connection.send("FLUSHALL")
     await_true(lambda: node("DBSIZE") == 0, "the flush")
 
 
+@pytest.mark.new_server
 def test_copy_that_was_away_does_not_hide_an_uncounted_flush(cluster):
     node, other = cluster.members
     slot = slot_of(copies(node)[1])
@@ -157,6 +161,7 @@ def test_checks_of_the_marker_cause_no_server_errors(cluster, actor):
 
 
 @pytest.mark.slow
+@pytest.mark.new_server
 def test_new_shard_grants_the_locks_that_it_receives_atomically():
     with Cluster(shards=2, replicas=0, query="recovery_period=5s") as cluster:
         if not cluster.has_atomic_migration():

@@ -621,6 +621,7 @@ def test_commands_show_an_evicted_lock_whose_holder_is_unknown(evicting, actor):
     try_lock(evicting, code=0)
 
 
+@pytest.mark.new_server
 def test_flushslot_starts_a_recovery(actor):
     with Cluster(shards=1, replicas=0) as cluster:
         node = cluster.primary()

@@ -122,6 +122,7 @@ def recovery_left_s(server):
     return int(re.search(r"no locks for about (\d+) s", pawl(server, "doctor").text)[1])
 
 
+@pytest.mark.new_server
 @pytest.mark.parametrize("topology", REPLICATED)
 def test_flush_that_is_never_counted_starts_a_recovery(actor, topology):
     with REPLICATED[topology]() as store:
@@ -134,6 +135,7 @@ def test_flush_that_is_never_counted_starts_a_recovery(actor, topology):
         assert rival.attempt(lease=4000).result == RECOVERING
 
 
+@pytest.mark.new_server
 def test_flush_of_a_cache_is_not_taken_for_an_eviction(redis, actor):
     redis("CONFIG", "SET", "maxmemory-policy", "allkeys-random")
     holder, rival = actor(redis.url), actor(redis.url)

@@ -215,8 +215,12 @@ def install(observer, package):
     return folder / "server/bin"
 
 
+def versions(*packages):
+    return [pytest.param(package, marks=pytest.mark.other_version) for package in packages]
+
+
 @pytest.mark.parametrize(
-    "package", [None, "redis-server=6.2", "redis-server=8.8", "valkey-server=9.1"]
+    "package", [None, *versions("redis-server=6.2", "redis-server=8.8", "valkey-server=9.1")]
 )
 def test_healthy_redis(observer, monkeypatch, package):
     if package:
@@ -233,7 +237,7 @@ def test_healthy_files(observer):
     observer.watch(observer.enter_context(Files()).url)
 
 
-@pytest.mark.parametrize("package", ["postgresql=12", "postgresql=18"])
+@pytest.mark.parametrize("package", versions("postgresql=12", "postgresql=18"))
 def test_healthy_postgresql(observer, monkeypatch, package):
     monkeypatch.setenv("PAWL_POSTGRESQL_BIN", str(install(observer, package)))
     store = observer.enter_context(PostgreSQL(n_standbys=1))
