@@ -14,6 +14,11 @@ bool fault_injected(const struct fixture *fx)
     return faults_status().may_fail || (fx->relay != NULL && relay_triggered(fx->relay, fx->way));
 }
 
+bool outer_has_expired(const struct fixture *fx)
+{
+    return fx->outer != NULL && pawl_lock_check(fx->outer) == PAWL_ELOST_EXPIRED;
+}
+
 /* An injected fault must not be reported as a usage, permission or protocol error. */
 static bool is_fault_result(int rc)
 {
@@ -108,6 +113,8 @@ void check_held(struct fixture *fx, struct pawl_lock *lock, int count)
         (void)check_result(fx, rc, 0);
         return;
     }
+    if (outer_has_expired(fx))
+        return;
     if (held != count || pawl_lock_hold_count(lock) != count || token != pawl_lock_token(lock))
         fail_msg("%s: the server has %d holds of token %llu; pawl reports %d of %llu; expected %d",
                  fx->key, held, (unsigned long long)token, pawl_lock_hold_count(lock),

@@ -14,7 +14,8 @@ struct fixture {
     struct pawl_client_options opts;
     struct pawl_client *client;
     struct pawl_client *peer;
-    char key[64]; /* lock name, unique to this run */
+    struct pawl_lock *outer; /* the lock that the checked one has re-entered, or NULL */
+    char key[64];            /* lock name, unique to this run */
     int64_t lease_ms;
     int64_t wait_ms;     /* for a lock that will be free soon */
     bool short_timeouts; /* machine load alone can cause a timeout */
@@ -34,6 +35,9 @@ extern const struct scenario scenarios[];
 extern const size_t n_scenarios;
 
 /* ---- checked API calls ---- */
+
+/* The outer lock is not renewed. Once it has expired, the client releases its hold. */
+bool outer_has_expired(const struct fixture *fx);
 
 /* True once a fault has been injected that allows API calls to fail. */
 bool fault_injected(const struct fixture *fx);

@@ -27,7 +27,7 @@ static void inspect(struct fixture *fx, const struct pawl_lock *lock)
     struct pawl_lock_info *info = NULL;
     int rc = TIMED(fx, 2000, pawl_inspect(fx->client, fx->key, &info));
 
-    if (check_result(fx, rc, 0)) {
+    if (check_result(fx, rc, 0) && !outer_has_expired(fx)) {
         assert_string_equal(info->holders[0]->owner, pawl_lock_owner(lock));
         assert_int_equal(info->holders[0]->count, pawl_lock_hold_count(lock));
         assert_int_equal(info->holders[0]->token, pawl_lock_token(lock));
@@ -53,9 +53,11 @@ static void reenter(struct fixture *fx)
         int n_outer_holds = pawl_lock_token(inner) == pawl_lock_token(outer) ? 1 : 0;
 
         assert_true(n_outer_holds == 1 || pawl_lock_check(outer) == PAWL_ELOST_EXPIRED);
+        fx->outer = n_outer_holds == 1 ? outer : NULL;
         check_held(fx, inner, n_outer_holds + 1);
         inspect(fx, inner);
-        checked_release(fx, inner, n_outer_holds == 1 ? outer : NULL);
+        checked_release(fx, inner, fx->outer);
+        fx->outer = NULL;
     }
     checked_release(fx, outer, NULL);
     pawl_owner_free(owner);
@@ -147,7 +149,8 @@ static uint64_t start_acquire(struct fixture *fx, struct done *done)
 }
 
 /* Waits until the waiter is queued behind @held. After a fault that may never happen. Neither does
- * it if a busy machine has stalled this process until @held expired; the sweep then repeats. */
+ * it if a busy machine has stalled this process until @held expired or a short wait ended; the
+ * sweep then repeats. */
 static void await_queued(struct fixture *fx, struct pawl_lock *held)
 {
     int64_t began_ms = now_ms();
@@ -155,6 +158,10 @@ static void await_queued(struct fixture *fx, struct pawl_lock *held)
     while (!queued(fx) && !(fault_injected(fx) && now_ms() > began_ms + 30)) {
         if (!fault_injected(fx) && !check_result(fx, pawl_lock_check(held), 0))
             return;
+        if (!fault_injected(fx) && fx->short_timeouts && now_ms() > began_ms + fx->wait_ms) {
+            fx->slow = true;
+            return;
+        }
         pause_ms(1);
         (void)check_duration(fx, began_ms, 1000, 0, "a place in the queue");
     }
