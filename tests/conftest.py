@@ -84,7 +84,11 @@ def job():
 
 
 def pytest_configure(config):
-    if not hasattr(config, "workerinput"):  # The workers inherit the variables.
+    if hasattr(config, "workerinput"):
+        # Linux shares the CPU among sessions, and each server has its own. If all workers had one,
+        # the servers and compilers of other tests would starve a client that must renew a lease.
+        os.setsid()
+    else:  # The workers inherit the variables.
         stack = contextlib.ExitStack()
         config.add_cleanup(stack.close)
         failures = stack.enter_context(tempfile.TemporaryDirectory(prefix="pawl-test-"))
