@@ -58,6 +58,8 @@ static class Instances
 
         public void Log<TState>(LogLevel level, EventId eventId, TState state, Exception? error, Func<TState, Exception?, string> format)
         {
+            if (eventId.Name is "JobDelayed" or "JobMissed")
+                Console.Error.WriteLine(format(state, error)); // for the report of a failed test
             if (eventId.Name is "JobDelayed")
                 Print(eventId.Name);
             else if (eventId.Name is "JobFinished" or "JobFailed" or "JobMissed" or "JobStartedElsewhere")
