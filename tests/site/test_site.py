@@ -14,6 +14,8 @@ import pytest
 from browser import chromium
 from cases import SOURCE
 
+pytestmark = pytest.mark.timeout(900)  # .ci/run runs these beside the other tests
+
 SITE = Path(SOURCE, "build-docs/site")
 PHONE = (375, 800)
 
