@@ -228,6 +228,7 @@ struct pawl_size {
 struct pawl_client;
 struct pawl_owner;
 struct pawl_lock;
+struct pawl_transaction;
 
 /* Something to wait for with poll() or select(): a file descriptor, or a SOCKET on Windows. */
 #ifdef _WIN32
@@ -670,6 +671,14 @@ struct pawl_lock_options {
      * After the release, the former owner has to wait like any other. 0 to PAWL_MAX_HOLD_MAX_MS. A
      * value above 0 needs PAWL_CAP_MIN_HOLD. */
     int64_t min_hold_ms;
+    /* The caller's transactions, whose kept locks the acquire may enter: see "Transactions". */
+    struct pawl_transaction *const *transactions;
+    size_t n_transactions;
+    /* The handles under which the caller works, innermost first. The acquire re-enters each of
+     * their names as the owner that holds it. If `owner` is NULL, it gets further names as the
+     * owner with which the first of these handles was requested. */
+    const struct pawl_lock *const *outer;
+    size_t n_outer;
 };
 
 /**
@@ -716,7 +725,8 @@ int pawl_lock_acquire(struct pawl_client *client, const char *name,
  * @retval PAWL_OK         The owner no longer holds the lock. The minimum hold time applies, unless
  *                         the lock was revoked. On Redlock, a release without that time can
  *                         overlook the owner's holds in other clients.
- * @retval PAWL_STILL_HELD The owner had other holds on the lock. They may be lost by now.
+ * @retval PAWL_STILL_HELD The owner had other holds on the lock, or a transaction keeps the handle.
+ *                         The lock may be lost by now.
  * @retval PAWL_ENOTHELD   This handle was already released.
  * @retval PAWL_ELOST_*    The lock was lost before the release.
  * @note Thread-safe. Protocol: docs/protocol.md, "Release".
@@ -875,8 +885,8 @@ pawl_fd pawl_lock_fd(struct pawl_lock *lock);
 int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
 
 /**
- * Declare that the work under a handle has ended, and that the handle is only kept, for example
- * until a transaction commits. Release it as usual afterwards.
+ * Declare that the work under a handle has ended, and that the handle is only kept. Release it as
+ * usual afterwards. The release of a handle that a transaction keeps includes this call.
  *
  * While all of the owner's handles of a lock in this client are kept, the maximum hold time applies
  * only if somebody waits for the lock. Until then the lock is renewed, even with PAWL_NO_RENEW, and
@@ -1064,9 +1074,9 @@ int pawl_lock_confirm_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg);
  * returns a timeout or an error, it waits up to release_timeout_ms until the locks that it got are
  * released.
  *
- * pawl_lock_name(), pawl_lock_token() and pawl_lock_hold_count() describe the first name in
- * bytewise order. min_hold_ms, pawl_lock_extend() and pawl_lock_detach() with text give
- * PAWL_ENOTSUP.
+ * pawl_lock_name(), pawl_lock_token(), pawl_lock_owner() and pawl_lock_hold_count() describe the
+ * first name in bytewise order. min_hold_ms, pawl_lock_extend() and pawl_lock_detach() with text
+ * give PAWL_ENOTSUP.
  *
  * @param names   The names, in any order. Duplicates count once. Copied.
  * @param n_names 1 to PAWL_NAMES_MAX.
@@ -1094,6 +1104,115 @@ int pawl_lock_acquire_many_async(struct pawl_client *client, const char *const *
  * @note Thread-safe.
  */
 uint64_t pawl_lock_name_token(const struct pawl_lock *lock, const char *name);
+
+/**
+ * Get the text form of the owner that holds one name of a multi-key lock.
+ *
+ * It differs from pawl_lock_owner() only if the acquire had `transactions` or `outer` handles.
+ *
+ * @return A string valid until the handle is freed; "" if the handle does not include that name.
+ * @note Thread-safe.
+ */
+const char *pawl_lock_name_owner(const struct pawl_lock *lock, const char *name);
+
+/* ==== Transactions ====
+ *
+ * If a lock is released before the database has committed the work under it, the next holder reads
+ * old data. A struct pawl_transaction stands for one database transaction, and delays the release
+ * of the handles that it keeps until that transaction has ended.
+ *
+ * An acquire that lists the transaction in its options enters a kept lock instead of waiting for
+ * it, whichever owners hold its names. A kept name goes to one handle at a time, or to several
+ * readers. So the acquire first waits until the other handles of that name are released, and their
+ * minimum hold time has passed. Only a re-entry, through `outer` or with the kept lock's own owner,
+ * does not wait. If the kept lock is lost, the acquire fails with that PAWL_ELOST_* result.
+ *
+ * pawl_transaction_confirm() and pawl_transaction_end() wait for the store for at most 500 ms, or
+ * for release_timeout_ms if the application has set a longer one. That time counts from the
+ * client's oldest such call that still lacks a reply, so a stalled store blocks no further threads.
+ */
+
+/* Flag for pawl_transaction_keep(): work continues under the lock after the handle's release, as
+ * for a streamed reply. So the maximum hold time applies as before, and the minimum hold time does
+ * not delay acquires in the transaction. */
+#define PAWL_KEEP_WORKING 1u
+
+/**
+ * Create a transaction for the locks of one client.
+ *
+ * @param[out] ret_transaction Set on success. Free with pawl_transaction_free().
+ * @retval PAWL_OK The transaction is open.
+ * @note Thread-safe. Does not contact the store.
+ */
+int pawl_transaction_new(struct pawl_client *client, struct pawl_transaction **ret_transaction);
+
+/**
+ * Keep a lock until the transaction has ended. Release and free the handle as usual.
+ *
+ * Several transactions can keep one handle. The lock is released when the application has released
+ * the handle and all of them have ended. Until then, pawl_lock_check() reports its state.
+ *
+ * @param flags 0 or PAWL_KEEP_WORKING.
+ * @retval PAWL_OK                The transaction keeps the handle.
+ * @retval PAWL_STILL_HELD        It keeps all of the handle's names already, and needs no more.
+ * @retval PAWL_ALREADY_COMPLETED It has ended, and keeps nothing.
+ * @retval PAWL_ENOTHELD          The lock was released.
+ * @note Thread-safe. Does not block.
+ */
+int pawl_transaction_keep(struct pawl_transaction *transaction, struct pawl_lock *lock,
+                          unsigned flags);
+
+/**
+ * Check all kept locks at once. Call it just before the commit, and roll back unless it succeeds.
+ *
+ * A lock that the store no longer has is lost with PAWL_ELOST_TAKEN. If the store does not reply in
+ * time, a valid lease is enough.
+ *
+ * @return PAWL_OK, or the most serious result of pawl_lock_check() for a kept handle.
+ * @retval PAWL_ENOTHELD The transaction has ended.
+ * @note Thread-safe.
+ */
+int pawl_transaction_confirm(struct pawl_transaction *transaction);
+
+/**
+ * Start pawl_transaction_confirm() without blocking.
+ *
+ * @param cb Receives the result.
+ * @return PAWL_OK if the request has started, or an error.
+ * @note Thread-safe.
+ */
+int pawl_transaction_confirm_async(struct pawl_transaction *transaction, pawl_done_cb cb,
+                                   void *arg);
+
+/**
+ * Release the kept locks. Call it after the commit or rollback. Repeating the call does nothing.
+ *
+ * A release that the store has not confirmed in time continues in the background. If a release
+ * finds its lock lost, pawl logs that, and pawl_lock_check() of the handle reports it.
+ *
+ * @retval PAWL_OK The transaction has ended.
+ * @note Thread-safe.
+ */
+int pawl_transaction_end(struct pawl_transaction *transaction);
+
+/**
+ * Start pawl_transaction_end() without blocking.
+ *
+ * @param cb Receives the result. May be NULL.
+ * @return PAWL_OK if the releases have started; PAWL_EINVAL if the transaction had ended before.
+ * @note Thread-safe.
+ */
+int pawl_transaction_end_async(struct pawl_transaction *transaction, pawl_done_cb cb, void *arg);
+
+/**
+ * Free a transaction, ending it in the background if it is still open.
+ *
+ * In a forked child the call does nothing.
+ *
+ * @param transaction May be NULL.
+ * @note No other thread may pass the transaction to pawl during or after this call.
+ */
+void pawl_transaction_free(struct pawl_transaction *transaction);
 
 /* ==== Fencing ====
  *

@@ -15,6 +15,8 @@
 #include "engine/lease.h"
 #include "engine/multi_key.h"
 #include "engine/operation.h"
+#include "engine/transaction.h"
+#include "engine/turn.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "runtime/callback_thread.h"
@@ -49,6 +51,18 @@ static int check_min_hold(const struct pawl_client *client, int64_t min_hold_ms)
         return pawli_fail(PAWL_ERANGE, "minimum hold time of %lld ms: must be 0 to %lld ms",
                           (long long)min_hold_ms, (long long)PAWL_MAX_HOLD_MAX_MS);
     return pawli_client_require(client, PAWL_CAP_MIN_HOLD, "a minimum hold time");
+}
+
+static int check_enclosing(const struct pawl_client *client, const struct pawl_lock_options *opts)
+{
+    for (size_t i = 0; i < opts->n_transactions; i++)
+        if (opts->transactions == NULL || opts->transactions[i] == NULL ||
+            opts->transactions[i]->client != client)
+            return pawli_fail(PAWL_EINVAL, "a transaction is NULL, or belongs to another client");
+    for (size_t i = 0; i < opts->n_outer; i++)
+        if (opts->outer == NULL || opts->outer[i] == NULL || opts->outer[i]->client != client)
+            return pawli_fail(PAWL_EINVAL, "an outer handle is NULL, or belongs to another client");
+    return 0;
 }
 
 /* Limits *lease_ms to the store's recovery period. After a data loss, the store grants no locks for
@@ -100,6 +114,8 @@ static int prepare_acquire(struct pawl_client *client, const char *const *names,
     if (rc == 0)
         rc = check_min_hold(client, all.min_hold_ms);
     if (rc == 0)
+        rc = check_enclosing(client, &all);
+    if (rc == 0)
         rc = cap_lease(client, all.flags, &all.lease_ms);
     if (rc < 0)
         return rc;
@@ -122,6 +138,16 @@ static int deliver_handle(struct pawl_lock *lock, int result, struct pawl_lock *
     if (result != 0) {
         pawli_handle_unref(lock);
         return result;
+    }
+    /* If the kept lock had been deleted, the store has made a new grant instead of a re-entry. */
+    for (size_t i = 0; i < lock->n_parts; i++) {
+        struct pawli_lease *entered = lock->parts[i]->turn.entered;
+
+        if (entered != NULL && pawli_lease_loss(entered) != 0) {
+            result = pawli_lease_status(entered, pawli_lease_loss(entered));
+            pawl_lock_free(lock);
+            return result;
+        }
     }
     result = pawl_lock_check(lock);
     /* The application does not have the handle yet, so only closing the client can have released
@@ -232,7 +258,7 @@ int pawl_lock_release(struct pawl_lock *lock)
 
     if (rc < 0)
         return rc;
-    op = pawli_handle_release_op(lock, false);
+    op = pawli_transaction_release_op(lock);
     if (op == NULL)
         return pawli_status(PAWL_ENOTHELD);
     /* If the event loop is stalled, the call times out. That error must not hide a known loss. */
@@ -250,7 +276,7 @@ int pawl_lock_release_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg)
 
     if (rc < 0)
         return rc;
-    op = pawli_handle_release_op(lock, false);
+    op = pawli_transaction_release_op(lock);
     if (op == NULL)
         return pawli_fail(PAWL_EINVAL, "the lock was already released");
     pawli_operation_post(op, pawli_operation_deliver_result, cb, arg);
@@ -276,7 +302,8 @@ static void free_handle(struct pawl_lock *lock, bool detach)
     if (lock == NULL || pawli_forked(lock->client->generation))
         return;
     pawli_events_close(&lock->events);
-    op = pawli_handle_release_op(lock, detach);
+    op = detach && !atomic_load(&lock->has_ended) ? pawli_handle_release_op(lock, true)
+                                                  : pawli_transaction_release_op(lock);
     if (op != NULL)
         pawli_client_post(lock->client, &op->start);
     pawli_handle_unref(lock);
@@ -295,7 +322,9 @@ static int detach_with_text(struct pawl_lock *lock, char *text, size_t size)
         return pawli_fail(PAWL_EINVAL, "size=%zu: must be at least %d", size, PAWL_DETACHED_SIZE);
     rc = pawl_lock_check(lock);
     if (rc == 0 || rc == PAWL_EUNCONFIRMED || rc == PAWL_EXPIRING)
-        rc = require_single_name(lock, PAWL_CAP_DETACH, "releasing a detached hold");
+        rc = atomic_load(&lock->has_ended)
+                 ? pawli_status(PAWL_ENOTHELD)
+                 : require_single_name(lock, PAWL_CAP_DETACH, "releasing a detached hold");
     if (rc == 0)
         rc = pawli_handle_detach_alone(lock);
     if (rc == 0)
@@ -410,13 +439,27 @@ static const char *name_without_prefix(const struct pawli_part *part)
     return part->hold.name->text + part->hold.name->prefix_len;
 }
 
-uint64_t pawl_lock_name_token(const struct pawl_lock *lock, const char *name)
+static const struct pawli_part *find_part(const struct pawl_lock *lock, const char *name)
 {
     for (size_t i = 0; lock != NULL && name != NULL && i < lock->n_parts; i++) {
         if (strcmp(name_without_prefix(lock->parts[i]), name) == 0)
-            return lock->parts[i]->lease->token;
+            return lock->parts[i];
     }
-    return 0;
+    return NULL;
+}
+
+uint64_t pawl_lock_name_token(const struct pawl_lock *lock, const char *name)
+{
+    const struct pawli_part *part = find_part(lock, name);
+
+    return part == NULL ? 0 : part->lease->token;
+}
+
+const char *pawl_lock_name_owner(const struct pawl_lock *lock, const char *name)
+{
+    const struct pawli_part *part = find_part(lock, name);
+
+    return part == NULL ? "" : part->owner.text;
 }
 
 int pawl_lock_hold_count(const struct pawl_lock *lock)

@@ -1,6 +1,5 @@
 /* The public functions that take a lock's name or read it from the store: inspect, confirm,
  * reject and force-release. */
-#include <stdbool.h>
 #include <stdint.h>
 #include <string.h>
 
@@ -16,6 +15,7 @@
 #include "engine/handle.h"
 #include "engine/lease.h"
 #include "engine/operation.h"
+#include "engine/transaction.h"
 #include "platform/platform.h"
 #include "util/list.h"
 
@@ -118,14 +118,6 @@ int pawl_inspect_async(struct pawl_client *client, const char *name, pawl_inspec
 
 /* ---- Confirm ---- */
 
-static bool may_be_held(const struct pawl_lock_info *info, uint64_t token)
-{
-    for (size_t i = 0; i < info->holders_len; i++)
-        if (info->holders[i]->token == token)
-            return !info->holders[i]->in_transaction;
-    return info->n_holders > info->holders_len;
-}
-
 static int confirm_next_name(struct pawli_operation *op)
 {
     struct query_call *call = PAWLI_CONTAINER(op, struct query_call, op);
@@ -139,7 +131,7 @@ static void on_name_inspected(struct pawli_query *query, int result, const char 
     struct query_call *call = PAWLI_CONTAINER(query, struct query_call, query);
     const struct pawl_lock *lock = call->op.lock;
 
-    if (result == 0 && !may_be_held(query->info, lock->parts[call->index]->lease->token))
+    if (result == 0 && !pawli_info_may_hold(query->info, lock->parts[call->index]->lease->token))
         result = PAWL_ENOTLOCKED;
     pawl_lock_info_free(take_info(&call->op));
     if (result == 0 && ++call->index < lock->n_parts) {

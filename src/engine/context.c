@@ -80,6 +80,7 @@ int pawli_client_new(const struct pawl_client_options *opts, struct pawl_client 
     pawli_callback_thread_init(&client->logger.thread, "pawl-log");
     pawli_list_init(&client->active_parts);
     pawli_list_init(&client->leases);
+    pawli_list_init(&client->transaction_waits);
     pawli_list_init(&client->renewals_due);
     pawli_list_init(&client->contentions);
     pawli_list_init(&client->ready_calls);
@@ -125,6 +126,7 @@ void pawli_client_unref(struct pawl_client *client)
     pawli_loop_free(client->loop);
     pawli_map_destroy(&client->lease_table);
     pawli_map_destroy(&client->local_queues);
+    pawli_map_destroy(&client->turns);
     if (client->opts.password != NULL)
         explicit_bzero((char *)client->opts.password, strlen(client->opts.password));
 #define FREE(member, is_path) free((char *)client->opts.member);

@@ -54,6 +54,7 @@ struct pawli_operation {
         pawl_inspect_cb inspect;
     } cb;
     struct pawl_lock *lock; /* the reference of an extend or a confirmation to its handle */
+    struct pawl_transaction *transaction; /* the reference of a transaction's call */
     struct pawli_list link; /* in completions.ready, while the callback waits to be run */
     uint64_t id;            /* for pawl_cancel(); 0: none */
     struct pawli_map_node by_id;
@@ -160,6 +161,9 @@ struct pawl_client {
     struct pawli_map local_queues; /* the waiters for each lock name; see engine/admission.h */
     struct pawli_list leases;      /* leases that have not ended */
     struct pawli_map lease_table;  /* the entries of `leases`, indexed by name and owner */
+    /* The pending acquires that may enter a kept lock, by name; see engine/turn.h. */
+    struct pawli_map turns;
+    struct pawli_list transaction_waits; /* see begin_wait() in engine/transaction.c */
     struct pawli_list renewals_due;
     struct pawli_list contentions; /* the locks that are polled for waiters; see contention.h */
     int64_t n_contentions;

@@ -27,6 +27,7 @@
 #include "engine/lease.h"
 #include "engine/min_hold.h"
 #include "engine/operation.h"
+#include "engine/turn.h"
 #include "net/loop.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
@@ -60,6 +61,7 @@ void pawli_handle_unref(struct pawl_lock *lock)
     pawli_wakeup_close(atomic_load(&lock->wakeup));
     free(lock->failure.detail);
     free(lock->multi_key.fsm);
+    pawli_turns_finish(lock);
     for (size_t i = 0; i < lock->n_parts; i++)
         pawli_part_unref(lock->parts[i]);
     pawli_client_unref(lock->client);
@@ -206,6 +208,8 @@ static void end_release(struct pawli_part *part, int result)
     report_release(lock, lock->release.result, part->release.detail);
     if (lock->failure.result != 0)
         pawli_operation_unref(&lock->acquire_op);
+    if (lock->release.on_done != NULL)
+        lock->release.on_done(lock->release.on_done_arg);
     pawli_operation_unref(&lock->release_op);
 }
 
@@ -305,6 +309,13 @@ static void on_finished(struct pawli_hold *hold)
     pawli_part_unref(part);
 }
 
+/* Calls pawli_lease_leave(), and lets the next acquire of a kept lock have its turn. */
+static bool leave_lease(struct pawli_part *part)
+{
+    pawli_turns_wake(part->client, part->hold.name, NULL);
+    return pawli_lease_leave(part);
+}
+
 /* Releases one name of a handle. The store gets a release request only if no other handle of the
  * same owner shares the hold through a re-entry. */
 static void release_part(struct pawli_part *part, bool caller_waiting)
@@ -313,7 +324,7 @@ static void release_part(struct pawli_part *part, bool caller_waiting)
     struct pawli_part *stored = part->stored;
     const struct pawli_lease_fsm *fsm = &part->lease->fsm;
     int64_t confirmed_ns = fsm->valid_until_ns + pawli_margin_ns(fsm->lease_ms);
-    bool last = pawli_lease_leave(part);
+    bool last = leave_lease(part);
     int lost = atomic_load(&part->lease->lost);
 
     if (atomic_load(&part->lease->is_rejected))
@@ -427,7 +438,7 @@ static void start_detach(struct pawli_task *task)
 
         if (!is_held(part))
             continue;
-        last = pawli_lease_leave(part);
+        last = leave_lease(part);
         part->stored->detached = true;
         part->stored->hold.outlives_client = !lock->client->detach_at_close;
         if (last)
@@ -445,6 +456,7 @@ struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool det
 {
     if (atomic_exchange(&lock->released, true))
         return NULL;
+    atomic_store(&lock->has_ended, true);
     pawli_operation_init(&pawli_handle_ref(lock)->release_op, lock->client,
                          detach ? start_detach : start_release, release_cleanup);
     return &lock->release_op;
@@ -533,6 +545,7 @@ void pawli_handle_keep(struct pawl_lock *lock)
 /* ---- Acquire ---- */
 
 static void end_deferral(struct pawli_admission *waiter, int result, const char *detail);
+static void resume_turn(struct pawli_part *part, int result);
 
 /* Returns how long the store must keep a lock beyond its maximum hold time: the grace period plus
  * the clock drift margin. Without this extra time, the lease would expire before the holder gets
@@ -570,6 +583,7 @@ static struct pawli_part *part_new(struct pawl_lock *lock, const struct pawli_ho
                                                 .has_imported_owner =
                                                     given_owner != NULL && given_owner->is_imported,
                                                 .resume = end_deferral },
+                                 .turn.resume = resume_turn,
                                  .hold = *hold };
     part->hold.owner = part->owner.text;
     part->hold.count = 1;
@@ -653,7 +667,8 @@ static void abandon_request(struct pawli_part *part)
     part->handle = NULL;
     part->state = PAWLI_HOLD_ENDING;
     pawli_admission_withdraw(&part->admission);
-    if (state == PAWLI_HOLD_DEFERRED)
+    pawli_turn_withdraw(part);
+    if (state == PAWLI_HOLD_DEFERRED || state == PAWLI_HOLD_AWAITING_TURN)
         pawli_list_remove(&part->active_link);
     else if (state == PAWLI_HOLD_ACQUIRING)
         part->client->backend->cancel(part->client->store, &part->hold, PAWL_ECANCELED);
@@ -672,6 +687,9 @@ static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
             on_part_event(part, part->early_event, part->early_result);
     }
     count_acquire(lock, result);
+    pawli_turns_finish(lock);
+    if (lock->acquire.min_hold_ms > 0)
+        lock->acquire.ended_ns = pawli_boot_ns();
     if (result != 0 && lock->n_granted > 0 && !atomic_load(&lock->released)) {
         fail_after_release(lock, result, detail);
         return;
@@ -751,9 +769,13 @@ static void on_part_acquired(struct pawli_part *part, int result, const char *de
     struct pawl_lock *lock = part->handle;
 
     lock->n_granted += result == 0;
+    pawli_turn_withdraw(part);
     /* The acquire has already ended, and this result comes from canceling its remaining names. */
     if (!lock->acquire.is_running)
         return;
+    /* The grant itself can be what shows that the kept lock was lost. */
+    if (result == 0 && part->turn.entered != NULL)
+        result = pawli_lease_loss(part->turn.entered);
     if (result == 0 && !lock->acquire_op.done && pawli_min_hold_outlasts_lease(part)) {
         lock->acquire_op.deadline_ns = pawli_client_request_deadline_ns(lock->client);
         pawli_min_hold_store(part, on_min_hold_stored);
@@ -917,6 +939,15 @@ static void defer_part(struct pawli_part *part)
     end_acquire(part->handle, rc, rc == PAWL_EQUEUEFULL ? detail : NULL);
 }
 
+static void await_turn(struct pawli_part *part)
+{
+    pawli_admission_withdraw(&part->admission);
+    part->state = PAWLI_HOLD_AWAITING_TURN;
+    part->waited = true;
+    pawli_list_append(&part->client->active_parts, &part->active_link);
+    count_wait(part->handle);
+}
+
 static void acquire_part(struct pawli_part *part)
 {
     struct pawl_client *client = part->client;
@@ -925,6 +956,15 @@ static void acquire_part(struct pawli_part *part)
 
     if (atomic_load(&client->closed)) {
         on_part_acquired(part, PAWL_ECLOSED, NULL);
+        return;
+    }
+    rc = pawli_turn_take(part);
+    if (rc == PAWLI_TURN_WAIT) {
+        await_turn(part);
+        return;
+    }
+    if (rc < 0) {
+        on_part_acquired(part, rc, rc == PAWL_EBUSY ? PAWLI_TURN_BUSY_DETAIL : NULL);
         return;
     }
     if (pawli_lease_nest(part)) {
@@ -980,7 +1020,8 @@ static int replace_part(struct pawl_lock *lock, size_t index)
     if (part == NULL)
         return PAWL_ENOMEM;
     part->hold.name = pawli_name_ref(old->hold.name);
-    part->owner = old->owner;
+    part->owner = old->turn.is_nested ? old->owner : lock->owner;
+    part->turn.is_nested = old->turn.is_nested;
     if (pawli_random_id(part->hold.id) < 0) {
         pawli_part_unref(part);
         return PAWL_ESYSTEM;
@@ -989,7 +1030,7 @@ static int replace_part(struct pawl_lock *lock, size_t index)
         lock->n_granted--;
         /* Release the name in the store, unless another handle of the same owner shares the
          * hold. */
-        if (pawli_lease_leave(old))
+        if (leave_lease(old))
             pawli_part_release_hold(old->stored, atomic_load(&old->lease->lost));
         old->handle = NULL;
     } else {
@@ -1027,11 +1068,30 @@ static void end_deferral(struct pawli_admission *waiter, int result, const char 
     }
 }
 
+static void resume_turn(struct pawli_part *part, int result)
+{
+    struct pawl_lock *lock = part->handle;
+    size_t index = 0;
+
+    while (lock->parts[index] != part)
+        index++;
+    if (result == 0)
+        result = replace_part(lock, index);
+    if (result != 0)
+        end_acquire(lock, result, result == PAWL_EBUSY ? PAWLI_TURN_BUSY_DETAIL : NULL);
+    else if (lock->n_parts > 1)
+        lock->multi_key.advance(lock, true);
+    else
+        pawli_part_request(lock->parts[0]);
+}
+
 /* Ends the acquire with this result, if it is still pending. */
 static void cancel_part(struct pawli_part *part, int result)
 {
     if (part->state == PAWLI_HOLD_DEFERRED) {
         end_deferral(&part->admission, result, NULL);
+    } else if (part->state == PAWLI_HOLD_AWAITING_TURN) {
+        end_acquire(part->handle, result, NULL);
     } else if (part->state == PAWLI_HOLD_ACQUIRING) {
         part->state = PAWLI_HOLD_ENDING;
         part->client->backend->cancel(part->client->store, &part->hold, result);
@@ -1105,30 +1165,30 @@ static void insert_part(struct pawl_lock *lock, struct pawli_part *part)
     lock->parts[place] = part;
 }
 
-/* Sets the part's owner and its random hold id. If the application gave no @owner, a random one is
- * created for the handle's first name, and the other names share it. */
-static int identify_part(struct pawli_part *part, const struct pawl_owner *owner)
+/* Sets the part's owner and its random hold id. If the handle has no owner yet, creates one. */
+static int identify_part(struct pawli_part *part)
 {
-    if (part->handle->n_parts > 0)
-        owner = &part->handle->parts[0]->owner;
-    if (owner == NULL)
-        return pawli_random_two_ids(part->owner.text, part->hold.id);
+    struct pawl_owner *owner = &part->handle->owner;
+    int rc = owner->text[0] == '\0' ? pawli_random_two_ids(owner->text, part->hold.id)
+                                    : pawli_random_id(part->hold.id);
+
     part->owner = *owner;
-    return pawli_random_id(part->hold.id);
+    return rc;
 }
 
 static int add_part(struct pawl_lock *lock, const char *name, const struct pawl_lock_options *opts,
                     const struct pawli_hold *hold)
 {
     struct pawl_client *client = lock->client;
-    struct pawli_part *part = part_new(lock, hold, opts->grace_ms, opts->owner);
+    struct pawli_part *part =
+        part_new(lock, hold, opts->grace_ms, lock->inherits_owner ? &lock->owner : opts->owner);
     int rc;
 
     if (part == NULL)
         return pawli_fail(PAWL_ENOMEM, "out of memory");
     rc = pawli_name_new(client->opts.prefix, name, name == NULL ? 0 : strlen(name),
                         &part->hold.name);
-    if (rc == 0 && identify_part(part, opts->owner) < 0)
+    if (rc == 0 && identify_part(part) < 0)
         rc = pawli_fail(PAWL_ESYSTEM, "getrandom() failed");
     if (rc < 0)
         pawli_part_unref(part);
@@ -1147,11 +1207,16 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
     if (lock == NULL)
         return pawli_fail(PAWL_ENOMEM, "out of memory");
     atomic_init(&lock->refs, 1);
+    atomic_init(&lock->n_claims, 1);
     atomic_init(&lock->wakeup, PAWLI_NO_WAKEUP);
     lock->client = pawli_client_ref(client);
     lock->release.timer.fire = on_release_timer;
     lock->acquire.started_ns = hold.started_ns;
     lock->acquire.max_hold_ms = opts->max_hold_ms;
+    lock->acquire.min_hold_ms = opts->min_hold_ms;
+    lock->inherits_owner = opts->owner == NULL && opts->n_outer > 0;
+    if (lock->inherits_owner || opts->owner != NULL)
+        lock->owner = lock->inherits_owner ? opts->outer[0]->owner : *opts->owner;
     lock->events = (struct pawli_events){ .thread = &client->event_thread,
                                           .lock = lock,
                                           .cb = opts->on_event,
@@ -1159,6 +1224,8 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
     pawli_list_init(&lock->events.task.link);
     for (size_t i = 0; i < n_names && rc == 0; i++)
         rc = add_part(lock, names[i], opts, &hold);
+    if (rc == 0)
+        rc = pawli_turns_prepare(lock, opts);
     if (rc < 0) {
         pawli_handle_unref(lock);
         return rc;

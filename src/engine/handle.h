@@ -24,6 +24,14 @@ struct pawl_lock {
     /* The release or detach has begun. Only the thread that sets this flag starts release_op, so a
      * handle cannot be released twice. */
     atomic_bool released;
+    /* The application has released or detached the handle, although transactions may keep it. */
+    atomic_bool has_ended;
+    atomic_uint n_claims;                /* see transaction.h */
+    atomic_bool goes_on_working;         /* a transaction keeps it with PAWL_KEEP_WORKING */
+    struct pawli_operation take_over_op; /* the application's release of such a handle */
+    /* The owner for the names that the handle neither re-enters nor gets from a transaction. */
+    struct pawl_owner owner;
+    bool inherits_owner;                /* it is that of an outer handle */
     _Atomic struct pawli_wakeup wakeup; /* the descriptor of pawl_lock_fd(), or PAWLI_NO_WAKEUP */
     /* pawl_lock_keep() was called. Only the thread that sets this flag posts keep_task. */
     atomic_bool is_kept;
@@ -40,8 +48,13 @@ struct pawl_lock {
         bool has_waited;    /* the acquire had to wait, and is already counted in stats.waits */
         bool has_restarted; /* it has released a grant whose minimum hold could not be stored */
         int64_t started_ns;
+        int64_t ended_ns;    /* set only with a minimum hold time */
         int64_t max_hold_ms; /* the maximum hold time that the caller requested */
+        int64_t min_hold_ms;
     } acquire;
+    /* Until the acquire ends, references to the transactions whose kept locks it may enter. */
+    struct pawl_transaction **transactions;
+    size_t n_transactions;
     /* State for acquiring several names, set up by multi_key.c. It is zero for a single name. */
     struct {
         struct pawli_multi_key_fsm *fsm;
@@ -61,6 +74,8 @@ struct pawl_lock {
         int result; /* the most serious result among the releases of the handle's names */
         int64_t deadline_ns;
         struct pawli_timer timer;
+        void (*on_done)(void *arg); /* optional; called when no reply is pending any more */
+        void *on_done_arg;
     } release;
     struct {
         /* The error of an acquire that failed after a grant, or 0. The caller gets it only after

@@ -91,6 +91,17 @@ static void check_deferred(const struct pawli_part *part)
     PAWL_INVARIANT(10, !part->client->draining);
 }
 
+static void check_awaiting_turn(const struct pawli_part *part)
+{
+    check_pending(part);
+    PAWL_INVARIANT(14, part->turn.is_listed && !part->turn.is_taken && !part->hold.try_once);
+    if (!part->handle->acquire_op.done && !part->client->closed &&
+        part->hold.deadline_ns != PAWLI_NEVER)
+        PAWL_INVARIANT(14, pawli_timer_is_set(&part->turn.timer) &&
+                               fires_by(part->turn.timer.at_ns, part->hold.deadline_ns));
+    PAWL_INVARIANT(10, !part->client->draining);
+}
+
 static void check_granted(const struct pawli_part *part)
 {
     PAWL_INVARIANT(4, part->lease != NULL && is_hold_of(part->lease, part));
@@ -104,6 +115,8 @@ static void check_hold(const struct pawli_part *part)
     PAWL_INVARIANT(1, part->stored == part && part->state != PAWLI_HOLD_NEW);
     if (part->state == PAWLI_HOLD_DEFERRED)
         check_deferred(part);
+    if (part->state == PAWLI_HOLD_AWAITING_TURN)
+        check_awaiting_turn(part);
     if (part->state == PAWLI_HOLD_ACQUIRING)
         check_acquiring(part);
     if (part->state == PAWLI_HOLD_GRANTED)
@@ -116,7 +129,7 @@ static void check_lease(const struct pawli_lease *lease)
 {
     const struct pawli_lease_fsm *fsm = &lease->fsm;
     const struct pawli_part *first;
-    int n_nested = 0;
+    int n_nested = 0, n_turns = 0;
 
     PAWL_INVARIANT(7, !pawli_list_empty(&lease->parts));
     first = pawli_part_at(lease->parts.next);
@@ -129,7 +142,10 @@ static void check_lease(const struct pawli_lease *lease)
         PAWL_INVARIANT(8, is_hold_of(lease, part->stored));
         PAWL_INVARIANT(1, !pawli_list_empty(&part->stored->active_link));
         n_nested++;
+        n_turns += part->turn.entered != NULL && part->hold.mode == PAWL_MODE_EXCLUSIVE &&
+                   !part->handle->has_ended;
     }
+    PAWL_INVARIANT(15, n_turns <= 1);
     for (const struct pawli_list *link = lease->holds.next; link != &lease->holds;
          link = link->next)
         n_nested--;

@@ -43,7 +43,13 @@
  *     never miss a free lock. If the hold may be a re-entry or will soon time out, a query for the
  *     lock's holders is in flight or scheduled.
  * 13. A try is never deferred. If the owner holds the lock in this client, the hold is about to be
- *     admitted. */
+ *     admitted.
+ *
+ * Names that a transaction keeps (turn.h):
+ * 14. A hold that awaits its turn is in client->active_parts, and rule 2 applies. It is no try, and
+ *     its own timer fires by its wait timeout.
+ * 15. Of the handles that have entered a lease exclusively, the work of at most one has not
+ *     ended. */
 #ifndef PAWLI_ENGINE_INVARIANTS_H
 #define PAWLI_ENGINE_INVARIANTS_H
 

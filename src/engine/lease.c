@@ -50,7 +50,7 @@
 
 /* ---- References ---- */
 
-static struct pawli_lease *lease_ref(struct pawli_lease *lease)
+struct pawli_lease *pawli_lease_ref(struct pawli_lease *lease)
 {
     atomic_fetch_add_explicit(&lease->refs, 1, memory_order_relaxed);
     return lease;
@@ -78,6 +78,7 @@ void pawli_part_unref(struct pawli_part *part)
 
         free(part->release.detail);
         lease_unref(part->lease);
+        lease_unref(part->turn.entered);
         pawli_name_unref(part->hold.name);
         pawli_client_unref(part->client);
         free(part);
@@ -756,6 +757,7 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
                                    .granted_ns = grant->sent_ns,
                                    .warn_ns = PAWLI_NEVER,
                                    .keep.n_working = 1,
+                                   .turn.is_held_elsewhere = grant->hold_count > 1,
                                    .failure.mutex = PAWLI_MUTEX_INIT,
                                    .timer.fire = on_timer,
                                    .count_timer.fire = on_count_timer,
@@ -767,6 +769,7 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
     pawli_list_init(&lease->due_link);
     pawli_list_init(&lease->parts);
     pawli_list_init(&lease->holds);
+    pawli_list_init(&lease->turn.users);
     pawli_list_append(&client->leases, &lease->link);
     client->stats.held++;
     pawli_backoff_init_retry(&backoff, client->opts.command_timeout_ms,
@@ -784,8 +787,9 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
 
 static void add_part(struct pawli_lease *lease, struct pawli_part *part)
 {
-    part->lease = lease_ref(lease);
+    part->lease = pawli_lease_ref(lease);
     pawli_list_append(&lease->parts, &pawli_part_ref(part)->lease_link);
+    pawli_list_append(&lease->turn.users, &part->turn.user_link);
 }
 
 static void add_hold(struct pawli_lease *lease, struct pawli_part *part, int hold_count)
@@ -903,6 +907,7 @@ bool pawli_lease_leave(struct pawli_part *part)
         pawli_list_remove(&part->stored->hold.link);
     else
         change_count(part->stored, -1);
+    pawli_list_remove(&part->turn.user_link);
     pawli_list_remove(&part->lease_link);
     pawli_part_unref(part);
     return last;
@@ -973,7 +978,7 @@ struct pawli_operation *pawli_part_extend_op(struct pawli_part *part, int64_t le
 static void wake_loop(struct pawli_lease *lease)
 {
     if (!atomic_exchange(&lease->wake_posted, true))
-        pawli_client_post(lease->client, &lease_ref(lease)->wake);
+        pawli_client_post(lease->client, &pawli_lease_ref(lease)->wake);
 }
 
 static int record_expiry(struct pawli_lease *lease)

@@ -35,6 +35,7 @@ struct pawl_owner {
 enum pawli_hold_state {
     PAWLI_HOLD_NEW,
     PAWLI_HOLD_DEFERRED, /* waits inside the client; returns to NEW when it may go to the store */
+    PAWLI_HOLD_AWAITING_TURN, /* waits while another handle uses the kept lock; see turn.h */
     PAWLI_HOLD_ACQUIRING,
     PAWLI_HOLD_GRANTED,
     PAWLI_HOLD_ENDING /* canceled, failed, released or detached */
@@ -67,6 +68,18 @@ struct pawli_part {
     int64_t grace_ms;
     enum pawli_hold_state state;
     struct pawli_admission admission;
+    /* The state for turn.h. */
+    struct {
+        /* Ends the wait. With 0, the name must be requested again. Any other result is final. */
+        void (*resume)(struct pawli_part *part, int result);
+        bool is_nested; /* an outer handle has the name, so the acquire needs no turn */
+        bool is_taken;
+        struct pawli_lease *entered; /* a reference to the kept lease, once the turn is taken */
+        bool is_listed;              /* in client->turns */
+        struct pawli_map_node node;
+        struct pawli_timer timer;
+        struct pawli_list user_link; /* in lease->turn.users */
+    } turn;
     struct pawli_list active_link; /* in client->active_parts */
     struct pawli_list lease_link;  /* in lease->parts */
     /* A handle that shares this part's hold was detached, so the hold must be left in the store and
@@ -172,6 +185,13 @@ struct pawli_lease {
         bool lifts_lifetime; /* renewals remove the store's limit: see struct pawli_renewal */
         struct pawli_contention contention;
     } keep;
+    /* The state for turn.h. Application threads set the atomic members. */
+    struct {
+        struct pawli_list users; /* the parts whose handle's work is not known to have ended */
+        bool is_held_elsewhere;  /* the first grant re-entered a hold of another client */
+        atomic_bool was_kept;    /* by a transaction, so handles of any owner may have entered */
+        _Atomic int64_t min_hold_end_ns;
+    } turn;
 };
 
 /* ---- Functions that any thread may call ---- */
@@ -186,6 +206,7 @@ static inline struct pawli_part *pawli_part_at(struct pawli_list *link)
     return PAWLI_CONTAINER(link, struct pawli_part, lease_link);
 }
 
+struct pawli_lease *pawli_lease_ref(struct pawli_lease *lease);
 struct pawli_part *pawli_part_ref(struct pawli_part *part);
 void pawli_part_unref(struct pawli_part *part);
 

@@ -17,6 +17,7 @@ conformance_sources = files(
   'refusals.c',
   'rejection.c',
   'secure.c',
+  'transaction.c',
   'waiting.c',
   '../lib/events.c',
   '../lib/timing.c',

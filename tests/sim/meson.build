@@ -31,7 +31,7 @@ test('sim-long', sim,
   suite: ['sim', 'slow'],
   timeout: 600)
 
-foreach name : ['carts', 'handoff', 'unconfirmed']
+foreach name : ['carts', 'handoff', 'transactions', 'unconfirmed']
   test('sim-' + name,
     executable('test_' + name, 'test_' + name + '.c',
       objects: sim.extract_objects(sim_world),
