@@ -16,13 +16,12 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Callable, Collection, Hashable
+from collections.abc import Callable, Hashable
 from types import FrameType
 from typing import Any, NamedTuple
 
-from . import _sql, _stale
-from ._footprint import Footprint, Query, identify_database
-from ._transaction import Transaction, check_before_commit
+from . import _usage
+from ._transaction import Key, Transaction, check_before_commit
 
 _ATTRIBUTE = "_pawl_transaction"
 # How long an async acquire waits for the thread that has called async_to_sync(), if that is busy.
@@ -46,7 +45,8 @@ class DjangoTransaction(Transaction):
     def __init__(self, connection: Any, level: _Level) -> None:
         super().__init__()
         self.level = level
-        self.footprint = Footprint()
+        # The holds of acquire_for_transaction(), by connection and name.
+        self.acquired: dict[Key, Any] = {}
         self._connection = connection
         self._thread = threading.get_ident()
         self._override(_ATTRIBUTE, self)
@@ -72,21 +72,17 @@ class DjangoTransaction(Transaction):
     def can_commit(self) -> bool:
         return super().can_commit and not self.level.is_of_test
 
-    def hides(self, query: Query, since: float) -> bool:
-        return (
-            self.footprint.may_have_written
-            and query.connection is not self._connection.connection
-            and query.database == _database_of(self._connection)
-            and self.footprint.affects(query, since)
-        )
+    def hides(self, connection: object, database: Hashable) -> bool:
+        own = self._connection
+        return connection is not own.connection and database == _database_of(own)
 
     def _override(self, name: str, value: object) -> None:
         """Set an attribute of the connection until the transaction ends."""
         attributes = vars(self._connection)
         if name in attributes:
-            self.at_end.callback(attributes.update, {name: attributes[name]})
+            self.at_end.append(functools.partial(attributes.update, {name: attributes[name]}))
         else:
-            self.at_end.callback(attributes.pop, name, None)
+            self.at_end.append(functools.partial(attributes.pop, name, None))
         attributes[name] = value
 
     def _commit(self, commit: Callable[[], None]) -> None:
@@ -175,29 +171,24 @@ def open_transaction(connection: Any) -> DjangoTransaction | None:
 
 def _database_of(connection: Any) -> Hashable:
     address = (connection.settings_dict[key] for key in ("HOST", "PORT", "NAME"))
-    return identify_database(connection.vendor, *address)
+    return _usage.identify_database(connection.vendor, *address)
 
 
 def _follow_statements(execute: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a method of Django's cursor. Its execute_wrapper() covers only one connection."""
 
     @functools.wraps(execute)
-    def check_and_execute(cursor: Any, sql: object, *args: object, **kwargs: object) -> Any:
-        connection = cursor.db
-        if _stale.reentries:
-            are_tables = functools.partial(_are_managed_tables, connection)
-            _stale.check(
-                Query(str(sql), connection.connection, _database_of(connection), are_tables)
-            )
-        if transaction := vars(connection).get(_ATTRIBUTE):
-            transaction.footprint.add(_sql.parse(str(sql)))
-        return execute(cursor, sql, *args, **kwargs)
+    def record_and_execute(cursor: Any, /, *args: object, **kwargs: object) -> Any:
+        if _usage.held and (link := _usage.innermost()):
+            connection = cursor.db
+            if link.has_entered:
+                database = _database_of(connection)
+                sql = str(args[0] if args else kwargs.get("sql"))
+                _usage.refuse_stale_query(link, sql, connection.connection, database)
+            _usage.record(link, open_transaction(connection), is_statement=True)
+        return execute(cursor, *args, **kwargs)
 
-    return check_and_execute
-
-
-def _are_managed_tables(connection: Any, names: Collection[str]) -> bool:
-    return set(names) <= {name.lower() for name in connection.introspection.django_table_names()}
+    return record_and_execute
 
 
 def follow_atomic() -> None:
@@ -214,9 +205,9 @@ def follow_atomic() -> None:
     def enter_and_watch(atomic: Any) -> Any:
         result = enter(atomic)
         try:
-            if Transaction.find_blocks():
+            if _usage.innermost():
                 if transaction := open_transaction(module.get_connection(atomic.using)):
-                    transaction.watch_blocks_of_caller()
+                    _usage.watch_blocks(transaction)
         except BaseException as error:
             atomic.__exit__(type(error), error, error.__traceback__)
             raise
@@ -224,7 +215,8 @@ def follow_atomic() -> None:
 
     module.Atomic.__enter__ = enter_and_watch
     cursor = importlib.import_module("django.db.backends.utils").CursorWrapper
-    for name in ("execute", "executemany"):
+    # The methods of the driver's own cursor, such as copy(), are found through __getattr__().
+    for name in ("execute", "executemany", "callproc", "__getattr__"):
         setattr(cursor, name, _follow_statements(getattr(cursor, name)))
     setattr(module.Atomic, _ATTRIBUTE, True)
 

@@ -84,6 +84,35 @@ def find_waits(call: Call, waiter: object) -> list[Wait] | None:
     return None
 
 
+def is_awaited_by(waiter: object) -> bool:
+    """Return whether a task or thread is waiting for the running call or task."""
+    call = current_call() or Call(current_task())
+    # A call in a thread pool can start before the waiter has begun to await it.
+    if call.frame and find_waits(call, waiter) is None:
+        settle(waiter)
+    return find_waits(call, waiter) is not None
+
+
+def tasks_awaiting_caller() -> list[Any]:
+    """Return the tasks that are waiting for the running call or task, directly or through others."""
+    found = [(current_call() or Call(current_task())).future]
+    for future in found:
+        for callback, _ in _callbacks_of(future):
+            task = _task_woken_by(callback, future)
+            waiting = [task] if task else _futures_completed_by(callback)
+            found += [each for each in waiting if each not in found]
+    return [each for each in found[1:] if hasattr(each, "get_coro")]
+
+
+def context_of_caller(call: Call) -> contextvars.Context | None:
+    """Return the context of the task that has submitted a call, or None if no task is known."""
+    if asyncio.isfuture(call.future):  # AnyIO runs the call in a copy of that context
+        return contextvars.copy_context()
+    callbacks = (each for each, _ in _callbacks_of(call.future))
+    futures = (future for each in callbacks for future in _futures_completed_by(each))
+    return next((context for future in futures for _, context in _callbacks_of(future)), None)
+
+
 def task_awaiting(future: asyncio.Future[Any]) -> Any:
     """Return the task that is suspended directly on the future of the running call, if any."""
 

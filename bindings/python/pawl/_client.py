@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 from . import _native as native
 from ._connection import Connector
-from ._enclosing import enclosing_transactions
+from ._enclosing import own_transactions
 from ._errors import AccessDenied, LockLost, StoreError, UsageError, check, logger
 from ._hold import Settings
 from ._lock import Lock
@@ -26,6 +26,7 @@ from ._options import (
 )
 from ._owner import Owner
 from ._records import Credentials, Event, LockInfo, Report, Stats, read_lock_info, read_report
+from ._sqlalchemy import check_option
 from ._waiters import SIGNAL_CHECK_S
 
 
@@ -97,6 +98,7 @@ class Client(native.Unpicklable):
         on_lost: Callable[[LockLost], object] | None = None,
         cancel_on_loss: bool = True,
         outlast_transaction: bool = True,
+        transaction: object = None,
     ) -> Lock:
         """Describe a lock, for `with`, `async with` or as a decorator. Nothing is acquired yet.
 
@@ -126,7 +128,7 @@ class Client(native.Unpicklable):
                 from an ended block, and calls of acquire_for_transaction() share their locks.
             label: A description that operators see with the lock: at most 96 bytes of UTF-8,
                 without control characters. It is ignored if the acquire uses an existing owner,
-                as in a re-entry, inside pawl.owner(), or in acquire_for_transaction().
+                as in a re-entry or inside pawl.owner().
             owner: Acquire as this owner, instead of that of an enclosing block or pawl.owner().
                 Acquires with the same owner do not exclude each other. So the resulting Lock
                 refuses a second concurrent thread or task, a forked child, and use as a decorator.
@@ -135,9 +137,12 @@ class Client(native.Unpicklable):
             cancel_on_loss: Whether those same events cancel an `async with` block or a decorated
                 coroutine function. A rejection by Fence or assert_held() only raises LockLost, so
                 that the rollback can run.
-            outlast_transaction: Whether an exclusive lock that would end inside a transaction of
-                Django or SQLAlchemy is kept until that transaction has ended. Pass False if the
+            outlast_transaction: Whether an exclusive lock under which a transaction of Django or
+                SQLAlchemy has worked is kept until that transaction has ended. Pass False if the
                 lock does not protect the transaction's data, as for a cache.
+            transaction: The SQLAlchemy session or connection in which the caller works. The acquire
+                enters the locks that its transaction keeps, and that transaction keeps this lock if
+                it has changes. Pass it in a thread or task that was handed the session.
 
         Raises:
             UsageError: An option is out of range, or `owner` is combined with reentrant=False.
@@ -146,6 +151,8 @@ class Client(native.Unpicklable):
             raise TypeError(f"owner={owner!r}: must be a pawl.Owner")
         if owner and not reentrant:
             raise UsageError("reentrant=False cannot stop an owner from re-entering: omit `owner`")
+        if transaction is not None:
+            check_option(transaction)
         if label:  # report an invalid label now, instead of at the first acquire
             encode("label", label)
             Owner(label)
@@ -159,6 +166,7 @@ class Client(native.Unpicklable):
             on_lost,
             cancel_on_loss,
             outlast_transaction,
+            transaction,
         )
         return Lock(names, settings)
 
@@ -332,12 +340,12 @@ class Client(native.Unpicklable):
             await asyncio.to_thread(self.close)
 
     def _close_after_transaction(self) -> bool:
-        for transaction in enclosing_transactions():
+        for transaction in own_transactions():
             if any(
                 hold._settings.connector is self._connector and not hold._released
-                for hold in transaction.kept.values()
+                for hold in transaction.holds
             ):
-                transaction.after_releases.callback(self.close)
+                transaction.at_end.insert(0, self.close)
                 return True
         return False
 

@@ -181,11 +181,11 @@ class Connection:
     def start_for_lock(
         self,
         function: native.AsyncFunction,
-        pointer: native.LockPointer,
+        pointer: ctypes.c_void_p,
         completion: Completion,
         waiter: Waiter,
     ) -> None:
-        """Start an asynchronous libpawl call that takes only a lock, such as its release."""
+        """Start an asynchronous libpawl call that takes only a lock or a transaction."""
         number = self._expect(completion, waiter)
         start = self._variant_of(function)
         self._after_start(number, start(pointer, self._calls.on_done, ctypes.c_void_p(number)))

@@ -8,6 +8,7 @@ from . import _native as native
 from ._enclosing import refuse_commits
 from ._errors import LockLost, UsageError, describe
 from ._handle import Handle
+from ._names import encode_name
 
 Dialect = Literal["sqlite", "postgresql", "mysql"]
 
@@ -116,7 +117,8 @@ class Fence:
         self._handle, self._dialect = handle, dialect
         self._resource = handle.name if resource is None else resource
         name = self._resource if self._resource in handle.names else handle.name
-        self._parameters = (self._resource, handle.token_for(name), str(handle.owner))
+        owner = native.lock_name_owner(handle._pointer, encode_name(name)).decode()
+        self._parameters = (self._resource, handle.token_for(name), owner)
 
     @staticmethod
     def create_table(cursor: _Cursor, *, dialect: Dialect | None = None) -> None:
@@ -165,7 +167,7 @@ class Fence:
         # After a rejection, the database can still accept another resource or another transaction.
         # That work would commit, and then be reported as failed.
         if (lost := self._handle._find_loss()) and lost.reason == "fenced":
-            raise refuse_commits(lost)
+            raise refuse_commits(lost, self._handle)
 
     def _rejection(self) -> LockLost:
         error = LockLost(
@@ -174,4 +176,4 @@ class Fence:
         )
         error.names, error.reason = self._handle.names, "fenced"
         self._handle._reject(error)
-        return refuse_commits(error)
+        return refuse_commits(error, self._handle)

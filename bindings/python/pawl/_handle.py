@@ -14,7 +14,7 @@ from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
 from ._enclosing import refuse_commits
 from ._errors import LOSS_REASONS, LockLost, StoreError, UsageError, check, describe, loss
 from ._hold import Hold
-from ._names import encode_name, to_text
+from ._names import to_text
 from ._options import LEASE, Duration
 
 
@@ -34,7 +34,7 @@ class Handle(Hold, BlockManager["Handle"]):
 
         For a multi-key lock, it is the first name in bytewise order, to which `token` belongs.
         """
-        return min([to_text(native.lock_name(self._pointer)), *self._borrowed], key=encode_name)
+        return to_text(native.lock_name(self._pointer))
 
     @property
     def token(self) -> int:
@@ -43,8 +43,6 @@ class Handle(Hold, BlockManager["Handle"]):
         A database can use it to reject the writes of an earlier holder. A re-entry has the same
         token as the outer acquire.
         """
-        if self._borrowed:
-            return self.token_for(self.name)
         return int(native.lock_token(self._pointer))
 
     @property
@@ -62,7 +60,7 @@ class Handle(Hold, BlockManager["Handle"]):
         """For how many seconds the lock stays held even if every further renewal fails."""
         if self._losses and self._losses[0].reason != "max_hold":
             return 0
-        return min(int(native.lock_remaining_ms(h._pointer)) for h in self._with_lenders()) / 1000
+        return int(native.lock_remaining_ms(self._pointer)) / 1000
 
     @property
     def held(self) -> bool:
@@ -71,7 +69,6 @@ class Handle(Hold, BlockManager["Handle"]):
         This does not contact the store, so it can still be true for a lock that was deleted there
         since the last renewal. It is false after release(), even while a transaction keeps the lock.
         """
-        self._adopt_losses()
         is_wanted = not self._is_kept and not self._losses
         return is_wanted and native.lock_check(self._pointer) == native.OK
 
@@ -130,7 +127,7 @@ class Handle(Hold, BlockManager["Handle"]):
 
     @contextlib.contextmanager
     def _asserting(self) -> Iterator[str]:
-        sql = "; ".join(_assertion.assert_sql(h._pointer, h.names) for h in self._with_lenders())
+        sql = _assertion.assert_sql(self._pointer, self.names)
         # After the maximum hold time, the lock stays in the database for a grace period, so the SQL
         # check would pass. Raise now. Otherwise the work would commit, and only then be reported as
         # failed.
@@ -142,7 +139,7 @@ class Handle(Hold, BlockManager["Handle"]):
         except Exception as error:
             if translated := _assertion.translate(error, self.names):
                 if isinstance(translated, LockLost):
-                    refuse_commits(translated)
+                    refuse_commits(translated, self)
                 raise translated from error
             raise
 
@@ -154,15 +151,12 @@ class Handle(Hold, BlockManager["Handle"]):
             StoreError: The request failed, or check() raises it too. `remaining` tells for how
                 long the lock is still held.
         """
-
-        def extend_all() -> None:
-            for hold in self._with_lenders():
-                self._raise_unless_ok(native.lock_extend(hold._pointer, lease_ms))
-
         lease_ms = LEASE.to_ms(lease)
         self._raise_if_lost()
         with self._checking_afterwards():
-            self._connection.blocking(extend_all)
+            self._connection.blocking(
+                lambda: self._raise_unless_ok(native.lock_extend(self._pointer, lease_ms))
+            )
 
     async def extend_async(self, lease: Duration) -> None:
         """Like extend(), without blocking the event loop."""
@@ -226,7 +220,7 @@ class Handle(Hold, BlockManager["Handle"]):
 
     def _raise_unless_ok(self, result: int) -> None:
         if result in LOSS_REASONS:
-            raise refuse_commits(self._loss(result))
+            raise refuse_commits(self._loss(result), self)
         check(result, self.names)
 
 

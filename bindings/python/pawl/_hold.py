@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import copy
 import ctypes
@@ -11,11 +10,11 @@ import threading
 import time
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from ctypes import byref, c_size_t
-from typing import NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from . import _native as native
 from ._connection import Connection, Connector
-from ._enclosing import refuse_commits
+from ._enclosing import refuse_commits, transactions_to_keep
 from ._errors import (
     LOSS_REASONS,
     Error,
@@ -26,18 +25,18 @@ from ._errors import (
     logger,
     loss,
 )
-from ._keepable import Keepable
 from ._names import Name, encode_name, to_text
 from ._owner import Owner
 from ._records import Event, EventKind
-from ._transaction import Wait
+from ._sqlalchemy import Acquirer
+from ._transaction import Transaction, keys_of
+from ._usage import Usage
 from ._waiters import TaskWaiter, ThreadWaiter, Waiter
 
 _Argument = TypeVar("_Argument")
 # An acquire with a shorter wait timeout than this skips the first try on the caller's thread. If
 # the store has just failed, that try alone takes several seconds.
 _TRY_TIMEOUT_MS = 5000
-_NO_CALLBACK = native.DoneCallback(0)
 _NO_LOCK = native.LockPointer()
 _HAS_ENDED = {native.OK: False, native.ENOTLOCKED: True}
 
@@ -55,6 +54,7 @@ class Settings(NamedTuple):
     on_lost: Callable[[LockLost], object] | None
     cancel_on_loss: bool
     outlast_transaction: bool
+    transaction: object
     # True if the lock decorates a web endpoint, and must be kept until the current request ends.
     guards_endpoint: bool = False
 
@@ -63,7 +63,7 @@ class Settings(NamedTuple):
         return self.outlast_transaction and self.options.mode == native.MODE_EXCLUSIVE
 
 
-class Hold(Keepable):
+class Hold:
     """Acquires and releases one native lock, and tracks its loss.
 
     It knows nothing of `with` blocks or web requests. Applications see its subclass Handle, so
@@ -72,7 +72,17 @@ class Hold(Keepable):
 
     _owner: Owner | None = None
     _grant_id: Hashable = None
-    _reentered: Sequence[Hold]
+    # The enclosing holds that this one re-enters. Of several equal ones, some may be listed only in
+    # the _reentered of the others.
+    _reentered: Sequence[Hold] = ()
+    _outer: Sequence[Hold] = ()  # until the grant, those through which it re-enters their names
+    # These are set only if the application uses Django or SQLAlchemy.
+    _usage: Usage | None = None
+    _acquirer: Acquirer | None = None
+    _transactions: Sequence[Transaction] = ()  # Django's that were open at the acquire
+    _enterable: Sequence[Transaction] = ()  # those whose kept locks the acquire may enter
+    _is_kept = False  # the caller has released the hold, but a transaction still needs it
+    _is_rolled_back = False  # no transaction that has kept the hold has committed
     _cancel_id: ctypes.c_uint64 | None = None
     _failure: Error | None = None
     _wait_ms = native.NO_WAIT
@@ -91,6 +101,7 @@ class Hold(Keepable):
         # Several threads can detect a loss. They add to this list, which is atomic, and the first
         # entry is the one that is reported.
         self._losses: list[LockLost] = []
+        self._kept_by: set[Transaction] = set()
         has_observer = settings.connector.observer is not None
         self._is_observed = has_observer or logger.isEnabledFor(logging.DEBUG)
         # Subscribe to libpawl's loss events only if something reacts to them. A plain synchronous
@@ -101,8 +112,7 @@ class Hold(Keepable):
 
     def token_for(self, name: Name) -> int:
         """The fencing token of one name of a multi-key lock. Raises KeyError for other names."""
-        pointer = self._borrowed.get(text := to_text(name), self)._pointer
-        if token := native.lock_name_token(pointer, encode_name(text)):
+        if token := native.lock_name_token(self._pointer, encode_name(to_text(name))):
             return int(token)
         raise KeyError(name)
 
@@ -116,14 +126,14 @@ class Hold(Keepable):
         return self._owner
 
     @property
-    def _protects_transactions(self) -> bool:
-        return self._settings.protects_transactions
+    def _has_ended(self) -> bool:
+        return self._released or self._is_kept
 
     def release(self) -> None:
         """Release this hold. Repeating the call does nothing.
 
-        Inside a transaction of Django or SQLAlchemy, an exclusive lock stays held until that
-        transaction has ended, unless it was created with outlast_transaction=False.
+        An exclusive lock under which a transaction of Django or SQLAlchemy has worked stays held
+        until that transaction has ended, unless it was created with outlast_transaction=False.
 
         If the store does not confirm the release, it is retried in the background, and logged if
         that fails too.
@@ -140,13 +150,6 @@ class Hold(Keepable):
         if not self._released:
             self._release()
             self._log_late_loss()
-
-    def _release_after_work_async(self) -> asyncio.Future[None]:
-        """Like _release_after_work(), but return a future that nobody needs to await."""
-        released = self._release_in_loop().as_future()
-        released.add_done_callback(lambda _: self._report_release())
-        released.add_done_callback(lambda _: self._log_late_loss())
-        return released
 
     def _log_late_loss(self) -> None:
         if not self._is_rolled_back and (lost := self._find_loss()):
@@ -206,12 +209,17 @@ class Hold(Keepable):
             options.on_event, options.on_event_arg = self._connection.on_event, self._id
         if owner:
             options.owner = owner._pointer
+        if self._outer:
+            options.outer, options.n_outer = _array_of([each._pointer for each in self._outer])
+        if self._enterable:
+            pointers = [each.pointer_for(self._connection) for each in self._enterable]
+            options.transactions, options.n_transactions = _array_of(pointers)
         self._connection.handles[self._id] = self
         # Pass a single name as a plain pointer, which is much cheaper to create than a ctypes
         # array.
         if len(self.names) == 1:
             return ctypes.c_char_p(encode_name(self.names[0])), options
-        names = [encode_name(name) for name in self._names_to_request()]
+        names = [encode_name(name) for name in self.names]
         return (ctypes.c_char_p * len(names))(*names), options
 
     def _acquire(
@@ -263,7 +271,7 @@ class Hold(Keepable):
         result = connection.call(
             native.acquire,
             byref(names),
-            c_size_t(len(self._names_to_request())),
+            c_size_t(len(self.names)),
             byref(options),
             byref(self._pointer),
         )
@@ -289,11 +297,11 @@ class Hold(Keepable):
             self._pointer = lock
             # The caller was canceled or interrupted before the lock arrived, so release it at once.
             if self._released and lock:
-                native.lock_release_async.quick(lock, _NO_CALLBACK, None)
+                native.lock_release_async.quick(lock, native.NO_CALLBACK, None)
 
         self._cancel_id = ctypes.c_uint64()
         self._connection.start_acquire(
-            names, len(self._names_to_request()), options, self._cancel_id, complete, waiter
+            names, len(self.names), options, self._cancel_id, complete, waiter
         )
 
     def _end_acquire(self) -> None:
@@ -305,9 +313,14 @@ class Hold(Keepable):
                 self._failure = None
         for outer in self._reentered:
             outer._check_reentry()
+        for transaction in self._enterable:
+            transaction.check_entry(self)
         self._granted_at = time.monotonic()
-        if min_hold_ms := self._settings.options.min_hold_ms:
-            self._min_hold_ends_at = self._granted_at + min_hold_ms / 1000
+        if usage := self._usage:
+            keys = keys_of(self)
+            usage.entered = [t for t in self._enterable if not t.used_names.isdisjoint(keys)]
+            usage.enclose_caller()
+        self._outer = self._enterable = ()
         if self._is_observed:
             self._report("acquired", self._granted_at - self._started_at)
 
@@ -321,7 +334,7 @@ class Hold(Keepable):
         if self._losses and self._losses[0].code != "PAWL_EXPIRING":
             self._raise_if_lost()
         if result in LOSS_REASONS and result != native.EXPIRING:
-            raise refuse_commits(self._loss(result))
+            raise refuse_commits(self._loss(result), self)
 
     def _fail_acquire(self, error: BaseException) -> None:
         was_reported = self._granted_at is not None
@@ -335,6 +348,57 @@ class Hold(Keepable):
             self._report("busy" if isinstance(error, LockBusy) else "error", waited, error)
         else:
             self._report("canceled", waited)
+
+    # ---- Transactions ----
+
+    def _keep(self) -> bool:
+        """Leave the release to the transactions that need the lock.
+
+        Otherwise the next holder would read the data before the commit. Return False if none needs
+        the lock, so that the caller must release the hold now.
+        """
+        if not self._has_ended and self._usage and self._settings.protects_transactions:
+            self._keep_for(transactions_to_keep(self))
+        return self._is_kept
+
+    def _keep_for(self, transactions: Sequence[Transaction], flags: int = 0) -> None:
+        # Do not keep a lost lock. Its release raises LockLost now, which stops the work sooner.
+        if not transactions or self._find_loss():
+            return
+        for each in self._usage.transactions if self._usage else ():
+            if responsible := each.responsible:
+                responsible.used_names.update(keys_of(self))
+        self._is_rolled_back = True
+        if not [each for each in transactions if each.keep(self, flags)]:
+            self._is_rolled_back = False
+            return
+        self._is_kept = True
+        self._settings = self._settings._replace(transaction=None)  # it must not outlive its user
+        if self._usage:
+            self._usage.end()
+        native.lock_release_async.quick(self._pointer, native.NO_CALLBACK, None)
+        self._leave(None)  # another thread may have ended the transactions meanwhile
+
+    def _leave(self, transaction: Transaction | None) -> None:
+        """Called when a transaction has dropped the hold. libpawl releases it with the last one."""
+        if transaction:
+            self._is_rolled_back &= not transaction.has_committed
+            self._kept_by.discard(transaction)
+        if self._is_kept and not self._kept_by and self._is_first("_has_left"):
+            self._record_if_loss(native.lock_check(self._pointer))
+            self._abandon()
+            self._log_late_loss()
+
+    def _abandon_unless_kept(self) -> None:
+        """Release in the background, as the garbage collector may on an unrelated thread."""
+        if not self._has_ended and self._usage and self._settings.protects_transactions:
+            transactions = transactions_to_keep(self, is_on_own_thread=False)
+            self._keep_for(transactions)
+            if not self._is_kept and (lost := self._find_loss()):
+                for transaction in transactions:
+                    transaction.refuse_commit(lost)
+        if not self._is_kept:
+            self._abandon()
 
     # ---- Release ----
 
@@ -378,13 +442,13 @@ class Hold(Keepable):
             # reads _released. If the two race, at least one of them therefore releases the lock.
             self._released = True
             if self._pointer:
-                native.lock_release_async.quick(self._pointer, _NO_CALLBACK, None)
+                native.lock_release_async.quick(self._pointer, native.NO_CALLBACK, None)
             elif self._cancel_id:
                 self._connection.cancel(self._cancel_id)
             self._release_sent = True
             self._report_release()
-        if self._borrowed:
-            self._return_borrowed()
+        if self._usage:
+            self._usage.end()
         # Break a reference cycle: the watcher refers to the block, which refers to this handle.
         self._watcher = None
         self._connection.handles.pop(self._id, None)
@@ -482,24 +546,7 @@ class Hold(Keepable):
         await waiter
         return _HAS_ENDED.get(results[0])
 
-    def _ask_store_for_loss(self, wait: Wait | None) -> bool:
-        """Record a loss that no renewal has found yet, and that the release would find too late.
-
-        Return False if the store has not replied.
-        """
-        if self._find_loss():
-            return True
-        if wait:
-            has_ended = wait(self._has_ended_in_store_async())
-        else:
-            has_ended = self._connection.blocking(self._has_ended_in_store)
-        if has_ended:
-            self._on_loss(native.ELOST_TAKEN)
-        return has_ended is not None
-
     def _find_loss(self) -> LockLost | None:
-        if self._borrowed:
-            self._adopt_losses()
         if self._losses:
             return copy.copy(self._losses[0])
         if self._released:
@@ -509,11 +556,9 @@ class Hold(Keepable):
         return self._loss(result) if is_lost else None
 
     def _raise_if_lost(self) -> None:
-        if self._borrowed:
-            self._adopt_losses()
         if self._losses:
             # Raise a copy. Raising changes an exception's traceback, so threads must not share one.
-            raise refuse_commits(copy.copy(self._losses[0]))
+            raise refuse_commits(copy.copy(self._losses[0]), self)
 
     # ---- Logs and the observer ----
 
@@ -549,6 +594,12 @@ class Hold(Keepable):
             timed_out = kind == "busy" and self._wait_ms != native.NO_WAIT
             event = Event(kind, self.names, seconds, error, timed_out)
             _call_logged("the observer", observer, event)
+
+
+def _array_of(pointers: Sequence[ctypes.c_void_p]) -> tuple[Any, int]:
+    array: Any = (ctypes.c_void_p * len(pointers))(*pointers)
+    array.owners = pointers  # a transaction that ends meanwhile must not free its pointer yet
+    return array, len(pointers)
 
 
 def check_unreleased(holds: Iterable[Hold]) -> None:

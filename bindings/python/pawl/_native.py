@@ -29,6 +29,7 @@ CLASS_USAGE, CLASS_DENIED = 1, 4
 EVENT_EXPIRING, EVENT_LOST = 2, 3
 MODE_EXCLUSIVE, MODE_SHARED, MODE_SEMAPHORE = 0, 1, 2
 NO_RENEW = 1
+KEEP_WORKING = 1
 EAGER = 2
 CAP_FIFO, CAP_FAST_TRY = 0x001, 0x100
 KIND_PAWL = 0
@@ -59,6 +60,7 @@ LogCallback = CFUNCTYPE(None, c_void_p, c_int, c_int, c_char_p)
 CredentialsCallback = CFUNCTYPE(None, c_void_p, c_void_p)
 EventCallback = CFUNCTYPE(None, c_void_p, c_void_p, c_int, c_int)
 DoneCallback = CFUNCTYPE(None, c_void_p, c_int)
+NO_CALLBACK = DoneCallback(0)
 Names: TypeAlias = "c_char_p | ctypes.Array[c_char_p]"  # ctypes passes either as a char **
 
 
@@ -100,6 +102,10 @@ class LockOptions(ctypes.Structure):
         ("mode", c_int),
         ("limit", c_int),
         ("min_hold_ms", c_int64),
+        ("transactions", POINTER(c_void_p)),
+        ("n_transactions", c_size_t),
+        ("outer", POINTER(c_void_p)),
+        ("n_outer", c_size_t),
     ]
 
 
@@ -256,18 +262,26 @@ lock_release_async = _async_function("lock_release_async")
 cancel = _function("cancel", c_int, c_void_p, c_uint64, blocks=True)
 lock_confirm = _function("lock_confirm", c_int, c_void_p, blocks=True)
 lock_confirm_async = _async_function("lock_confirm_async")
-lock_keep = _function("lock_keep", c_int, c_void_p)
 lock_extend = _function("lock_extend", c_int, c_void_p, c_int64, blocks=True)
 lock_detach = _function("lock_detach", c_int, c_void_p, c_char_p, c_size_t, blocks=True)
 lock_name = _function("lock_name", c_char_p, c_void_p)
 lock_token = _function("lock_token", c_uint64, c_void_p)
 lock_name_token = _function("lock_name_token", c_uint64, c_void_p, c_char_p)
+lock_name_owner = _function("lock_name_owner", c_char_p, c_void_p, c_char_p)
 lock_assert_sql = _function("lock_assert_sql", c_int, c_void_p, c_char_p, c_size_t)
 lock_hold_count = _function("lock_hold_count", c_int, c_void_p)
 lock_owner = _function("lock_owner", c_char_p, c_void_p)
 lock_lease_ms = _function("lock_lease_ms", c_int64, c_void_p)
 lock_max_hold_ms = _function("lock_max_hold_ms", c_int64, c_void_p)
 lock_remaining_ms = _function("lock_remaining_ms", c_int64, c_void_p)
+
+transaction_new = _function("transaction_new", c_int, c_void_p, _OUT)
+transaction_keep = _function("transaction_keep", c_int, c_void_p, c_void_p, c_uint)
+transaction_confirm = _function("transaction_confirm", c_int, c_void_p, blocks=True)
+transaction_confirm_async = _async_function("transaction_confirm_async")
+transaction_end = _function("transaction_end", c_int, c_void_p, blocks=True)
+transaction_end_async = _async_function("transaction_end_async")
+transaction_free = _function("transaction_free", None, c_void_p)
 
 release_detached = _function("release_detached", c_int, c_void_p, c_char_p, c_char_p, blocks=True)
 reject = _function("reject", c_int, c_void_p, c_char_p, c_uint64)
@@ -312,6 +326,10 @@ AcquireCallback = CFUNCTYPE(None, c_void_p, c_int, LockPointer)
 
 class OwnerPointer(c_void_p):
     __del__ = finalizer(owner_free)
+
+
+class TransactionPointer(c_void_p):
+    __del__ = finalizer(transaction_free)
 
 
 class InfoPointer(c_void_p):

@@ -6,61 +6,56 @@ import os
 import threading
 import weakref
 
-from . import _keeping, _request, _stale
+from . import _keeping, _request
 from . import _native as native
-from ._block import Block, blocks_with_names
+from ._block import Block, TransactionBlock, blocks_with_names
 from ._errors import LockBusy, UsageError, describe
 from ._hold import Hold, Settings
 from ._loans import Reentry, allows_reentry
 from ._owner import Owner, scope_owner
 from ._task import current_task
+from ._transaction import keys_of
 
 
 def choose_owner(
     handle: Hold, block: Block | None, reentry: Reentry, guard: OwnerGuard | None
 ) -> Owner | None:
-    """Return the owner to acquire as, which decides whether the acquire re-enters a lock.
+    """Return the owner to acquire as, and set the outer holds that the acquire re-enters.
 
-    An explicit owner comes first. Next is that of an enclosing block, request or transaction
-    that holds one of the names, then that of pawl.owner(), and then the one that the locks of a
-    Django transaction share. Otherwise the owner is new, and re-enters nothing.
+    An explicit owner comes first. Next are the enclosing blocks that hold one of the names, and
+    then the owner of pawl.owner(). Otherwise the owner is new, and re-enters nothing.
     """
     settings = handle._settings
     explicit, reentrant = settings.owner, settings.reentrant
     owner = explicit or (scope_owner() if reentrant else None)
+    enclosing = [outer.hold for outer in reentry.enclosing]
+    if _keeping.follows_transactions():
+        _keeping.begin_acquire(handle, block, enclosing)
     # Each acquire of a semaphore must take its own permit, so it gets a new owner.
     if settings.options.mode == native.MODE_SEMAPHORE and not explicit:
         return new_owner(settings) or (owner and Owner(owner.label))
-    enclosing = [outer.hold for outer in reentry.enclosing]
-    request = _request.current.get()
-    kept = request.reserve_reentry(handle, enclosing) if request else []
-    transactions = _keeping.transactions_of(handle, block)
-    if enclosing or kept or transactions:
-        outer_holds = [
-            outer.hold for outer in reentry.admitting if allows_reentry(outer, handle, block)
-        ]
-        # The block of a kept lock has ended, so reentrant=False does not apply to that lock.
-        # The request would otherwise wait for itself.
-        outer_holds += kept
-        if transactions:
-            kept += _keeping.kept_for(handle, transactions)
-            owner = _keeping.choose_owner(handle, block, owner, outer_holds, transactions)
-        else:
-            owner = explicit or _keeping.owner_to_reenter(outer_holds, handle, bool(block)) or owner
-        reentered = [held for held in enclosing + kept if held.owner == owner]
-        lenders = (
-            held._borrowed.get(name) for held in (handle, *enclosing) for name in handle.names
-        )
-        handle._reentered = [*reentered, *filter(None, lenders)]
-        if transactions and (entered := [held for held in kept if held in handle._reentered]):
-            _stale.note_reentry(handle, entered, transactions)
+    if enclosing or isinstance(block, TransactionBlock):
+        outer = handle._outer = [] if explicit else _find_outer(handle, block, reentry)
+        owner = outer[0].owner if outer else owner
+        handle._reentered = [held for held in enclosing if held in outer or held.owner == owner]
         for held in handle._reentered:
             held._check_reentry()
     if guard:
         guard.admit(handle)
-    if transactions:
-        _keeping.join(handle, transactions)
-    return owner or new_owner(settings)
+    return None if handle._outer else owner or new_owner(settings)
+
+
+def _find_outer(handle: Hold, block: Block | None, reentry: Reentry) -> list[Hold]:
+    outer = [each.hold for each in reentry.admitting if allows_reentry(each, handle, block)]
+    if isinstance(block, TransactionBlock):
+        outer += filter(None, map(block.transaction.acquired.get, keys_of(handle)))
+    # A handle from acquire() can outlive the enclosing blocks. It gets their owner only if it needs
+    # no further name. Otherwise other code with that owner could re-enter that name.
+    if block or not set(handle.names).difference(
+        *(held.names for held in outer), _keeping.kept_names(handle)
+    ):
+        return outer
+    return []
 
 
 def new_owner(settings: Settings) -> Owner | None:

@@ -14,19 +14,21 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
-from ._atomic import DjangoTransaction
-from ._hold import Hold, check_unreleased, logging_late_loss
+from . import _native as native
+from ._atomic import DjangoTransaction, enclosing_transactions
+from ._errors import LockLost, describe
+from ._hold import Hold, check_unreleased
+from ._task import current_task, task_key
+from ._transaction import Transaction, current_request, transactions_by_name, keys_of
 
 # Decides whether the request must keep the lock of a decorated function. It receives the function
 # and the positional arguments of its call.
 EndpointTest = Callable[[Callable[..., Any], Sequence[object]], bool]
 
-current: contextvars.ContextVar[RequestScope | None] = contextvars.ContextVar(
-    "request", default=None
-)
+current: contextvars.ContextVar[RequestScope | None] = current_request
 
 
-class RequestScope:
+class RequestScope(Transaction):
     """The locks that one web request uses, and those that it keeps until it ends.
 
     It is thread-safe, because all tasks and threads of the request share this object through their
@@ -36,22 +38,24 @@ class RequestScope:
         keeps_lock_of: Whether a decorated function's lock must last until the request ends.
         transactions: Django's transactions that were open while a kept lock was in use.
         around_view: The transactions that Django middleware had opened when the view started.
+        outer_transactions: SQLAlchemy's that began outside the request, and keep a lock of it.
     """
 
+    has_committed = True  # a loss that the release finds may have harmed the request's work
+
     def __init__(self, keeps_lock_of: EndpointTest) -> None:
+        super().__init__()
         self.keeps_lock_of = keeps_lock_of
+        self.task = task_key(current_task())
         self.transactions: list[DjangoTransaction] = []
         self.around_view: list[DjangoTransaction] = []
+        self.outer_transactions: set[Transaction] = set()
         self._mutex = threading.Lock()
-        self._is_open = True
         self._acquired: list[Hold] = []
-        # Maps each hold that is kept until the request ends to the hold that re-entered it last, if
-        # any.
-        self._kept: dict[Hold, Hold | None] = {}
 
     @property
     def keeps_locks(self) -> bool:
-        return bool(self._kept)
+        return bool(self.holds)
 
     @property
     def uses_locks(self) -> bool:
@@ -71,78 +75,58 @@ class RequestScope:
         """Raise LockLost if the request still uses a lock that it has lost."""
         check_unreleased(self._acquired)
 
-    def keep(self, hold: Hold) -> bool:
+    def take(self, hold: Hold) -> bool:
         """Keep the lock of a `with` block that is ending until the request ends.
 
         Return False if the lock is not kept, so that the block must release it itself.
         """
-        # Do not keep a lost lock. The block's own release then raises LockLost now, while the
-        # framework can still roll back.
-        if hold._has_ended or hold._find_loss():
-            return False
-        with self._mutex:
-            if self._is_open:
-                self._kept[hold] = None
-                # The work of a decorated view goes on, for example in a streamed response.
-                if not hold._settings.guards_endpoint:
-                    hold._suspend_max_hold()
-            return self._is_open
+        # The work of a decorated view goes on, for example in a streamed response.
+        is_view = hold._settings.guards_endpoint
+        if not hold._has_ended and (is_view or (hold._usage and hold._usage.has_statement)):
+            hold._keep_for([self], native.KEEP_WORKING if is_view else 0)
+        return self in hold._kept_by
 
-    def reserve_reentry(self, hold: Hold, enclosing: Sequence[Hold]) -> list[Hold]:
-        """Return the request's kept locks that the new `hold` may re-enter, and reserve them.
+    def admits(self, enclosing: Sequence[Hold]) -> bool:
+        """Return whether an acquire may enter the request's kept locks.
 
-        Each kept lock admits one re-entry at a time. Background work may not re-enter, because it
-        would read data before the request has committed. It is recognized in two ways: it runs on
-        another thread than the open transaction, or it is a task that was started inside the kept
-        lock's block, and so still has that lock in `enclosing`.
+        Background work may not, because it would read data before the request has committed. It is
+        recognized in two ways: it runs on another thread than the open transaction, or it is a task
+        that was started inside the kept lock's block, and so still has that lock in `enclosing`.
         """
-        if any(transaction.is_open_on_another_thread for transaction in self.transactions):
-            return []
-        with self._mutex:
-            available = [
-                kept
-                for kept, reentry in self._kept.items()
-                if kept not in enclosing
-                and kept._shares_a_name_with(hold)
-                and (reentry is None or reentry._has_ended)
-            ]
-            self._kept.update(dict.fromkeys(available, hold))
-        return available
-
-    def keeps(self, hold: Hold) -> bool:
-        return hold in self._kept
+        return (
+            self.keeps_locks
+            and not any(each.is_open_on_another_thread for each in self.transactions)
+            and not any(self in hold._kept_by for hold in enclosing)
+        )
 
     def keeps_a_name_of(self, hold: Hold) -> bool:
-        with self._mutex:
-            return any(kept._shares_a_name_with(hold) for kept in self._kept)
+        return any(self in transactions_by_name.get(key, ()) for key in keys_of(hold))
 
-    def close(self) -> None:
+    def close(self) -> list[asyncio.Future[None]]:
         """Release the kept locks. A loss is only logged, because the request's work has ended."""
-        with contextlib.ExitStack() as cleanup:
-            for hold in self._take_kept(cleanup):
-                hold._release_after_work()
+        try:
+            # Middleware above pawl's may have a transaction that is still open.
+            for hold in (each for each in self.holds if each._settings.protects_transactions):
+                for transaction in (*enclosing_transactions(), *hold._transactions):
+                    if transaction.can_commit:
+                        transaction.keep(hold)
+        finally:
+            releases = self.end()
+        for each in self.outer_transactions:
+            if each.holds:
+                error = LockLost(
+                    f"{describe(each.holds[0].names)}: released at the end of its request. Add "
+                    "pawl's middleware last, so that it surrounds the middleware that commits"
+                )
+                error.reason = "released"
+                each.refuse_commit(error)
+            releases += each.release()
+        return releases
 
     async def close_async(self) -> None:
         """Like close(), without blocking the event loop."""
-        with contextlib.ExitStack() as cleanup:
-            for hold in self._take_kept(cleanup):
-                with logging_late_loss():
-                    await hold.release_async()
-
-    def _take_kept(self, cleanup: contextlib.ExitStack) -> list[Hold]:
-        """Close the scope, and return its kept locks for the caller to release.
-
-        If a signal or a cancellation interrupts the caller, `cleanup` releases the remaining locks
-        in the background.
-        """
-        with self._mutex:
-            holds = list(self._kept)
-            self._is_open, self._kept = False, {}
-        # Middleware above pawl's may have a transaction that is still open.
-        holds = [hold for hold in holds if not hold._keep()]
-        for hold in holds:
-            cleanup.callback(hold._abandon)
-        return holds
+        if releases := self.close():
+            await asyncio.wait(releases)
 
 
 @contextlib.contextmanager

@@ -1,504 +1,485 @@
-"""Follows the transactions of SQLAlchemy through its public events, without importing it first.
+"""The transactions of SQLAlchemy, and which of them an acquire belongs to.
 
 A session begins a transaction implicitly, and may leave it open forever if it only reads. So a
-transaction keeps a lock only if it has uncommitted changes, and the lock's holder uses it.
+transaction keeps a lock only if it has uncommitted changes.
 
 A Session and its Connection each have a Transaction. The session's knows the changes that are not
-flushed yet. The connection's knows the statements, and checks the locks of both at the commit.
+flushed yet, and keeps the locks of both. The connection's knows the statements and the commit.
+
+Any listener of a Connection's events slows all of its statements, and none follows its commit. So
+pawl wraps the methods of a dialect that has met a lock. _sqlalchemy_events has all other hooks.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import importlib
-import os
+import contextvars
+import functools
 import sys
 import threading
 import time
 import weakref
-from collections.abc import Callable, Hashable, Iterable
-from typing import Any
+from collections.abc import Callable, Hashable
+from typing import Any, NamedTuple
 
-from . import _sql, _stale, _unflushed
-from ._errors import logger
-from ._flow import (
-    Flow,
-    current_flow,
-    globals_of_caller,
-    has_ended,
-    is_abandoned,
-    is_running,
-    objects_of_caller,
-    request_of,
+from . import _awaiting, _statements, _unflushed, _usage
+from ._errors import UsageError
+from ._flow import Flow, current_flow, future_of, has_returned, is_abandoned, request_of
+from ._task import current_task, task_key
+from ._transaction import (
+    Transaction,
+    check_before_commit,
+    current_request,
+    keys_of,
+    transactions_by_name,
 )
-from ._footprint import Footprint, Query, identify_database
-from ._transaction import Transaction, check_before_commit
-from ._unflushed import CONTAINERS, Unflushed
 
-_INFO_KEY = "pawl.transaction"
-_COMMIT_POLL_S = 0.02
+ATTRIBUTE = "_pawl_transaction"
 
-_open: set[_Transaction] = set()
-# The latest transaction of each Session, and of each root transaction of a Connection.
-_known: weakref.WeakKeyDictionary[object, Any] = weakref.WeakKeyDictionary()
-_followed: dict[str, object] = {}  # the modules whose events pawl listens to
-_latest_acquire = object()  # each acquire replaces it
+# The transactions that have begun in this context, and the flows that have acquired a lock in it.
+_begun: contextvars.ContextVar[tuple[Base, ...]] = contextvars.ContextVar("begun", default=())
+_acquirers: contextvars.ContextVar[tuple[Flow, ...]] = contextvars.ContextVar("flows", default=())
 
 
-class _Transaction(Transaction):
-    """It refers only weakly to SQLAlchemy's objects, so that a forgotten session still rolls back."""
+class _Unplaced(NamedTuple):
+    """A use of a transaction by code that lacks the context of a holder: see note_use()."""
+
+    time: float
+    request: Flow
+    has_returned: Callable[[], bool] | None  # None if pawl knows for whom the code works
+
+
+_unplaced: weakref.WeakKeyDictionary[Base, _Unplaced] = weakref.WeakKeyDictionary()
+
+
+class Base(Transaction):
+    """It refers only weakly to SQLAlchemy's objects, so that a forgotten session still rolls back.
+
+    Attributes:
+        holders: For each request, task or thread that has acquired a kept lock, the last flow that
+            has done so.
+        callers: The flows that go on with the transaction once `last_acquirer` has returned.
+    """
+
+    is_followed = False  # it has met a lock
+    placed_at: object = None  # _usage.latest when note_use() last looked for its caller
+    task: object = None
+    last_acquirer: Flow = None
+    callers: tuple[Flow, ...] = ()
 
     def __init__(self, subject: object) -> None:
         super().__init__()
-        # The callback also runs when Connection.commit() returns, and drops its root transaction.
-        self.subject: Callable[[], Any] = weakref.ref(subject, lambda _: self.end())
-        self.flows: set[Flow] = set()
+        self.subject: Callable[[], Any] = weakref.ref(subject)
+        self.request = current_request.get()
+        self.holders: dict[Flow, Flow] = {}
         self.releases: list[asyncio.Future[None]] = []
-        self.note_use()
-        _known[subject] = self
-        _open.add(self)
 
-    def note_use(self) -> None:
-        self.last_flow, self.used_at = current_flow(), time.monotonic()
-        if self.last_flow not in self.flows:
-            # A session that never ends its transaction must not collect the flows that are over.
-            self.flows = {self.last_flow, *(each for each in self.flows if not has_ended(each))}
-
-    def is_among(self, ids: set[int]) -> bool:
-        """Return whether one of these objects is the session or connection, or its async proxy."""
-        raise NotImplementedError
-
-    def has_changes(self, since: float = 0) -> bool:
-        """Return whether there are uncommitted changes, and the transaction was used since then."""
-        raise NotImplementedError
-
-    def needs(self, hold: Any) -> bool:
-        return self.can_commit and self.has_changes(hold._started_at)
-
-    def release(self, hold: Any) -> None:
-        # The garbage collector ends a forgotten transaction, on a thread that must not wait.
-        if self.subject() is None and not self.has_committed:
-            hold._abandon()
-        elif asyncio._get_running_loop():
-            self.releases.append(hold._release_after_work_async())
-        else:
-            super().release(hold)
-
-    def end(self) -> None:
-        _open.discard(self)
-        if self._pid == os.getpid():  # a forked child must not release the locks of its parent
-            super().end()
-
-
-class _OfConnection(_Transaction):
-    has_written = False
-    session: _OfSession | None = None
-
-    def __init__(self, root: object, connection: Any) -> None:
-        self.footprint = Footprint()
-        self.engine = connection.engine
-        self.driver_id = id(connection.connection.dbapi_connection)
-        super().__init__(root)
+    def join_caller(self) -> None:
+        self.task = task_key(current_task())
+        _begun.set((self, *(each for each in _begun.get() if each.is_active)))
 
     @property
-    def parts(self) -> list[_Transaction]:
+    def is_active(self) -> bool:
+        return self.is_open and self.subject() is not None
+
+    def has_changes(self, for_certain: bool = False) -> bool:
+        raise NotImplementedError
+
+    def follow(self) -> None:
+        """Begin to observe the commit and the end."""
+        if not self.is_followed and (subject := self.subject()) is not None:
+            self.is_followed = True
+            # The garbage collector ends a forgotten transaction on a thread that must not wait.
+            self.subject = weakref.ref(subject, lambda _: self.end(may_wait=False))
+
+    def keep(self, hold: Any, flags: int = 0) -> bool:
+        self.follow()
+        if acquirer := hold._acquirer:
+            self.holders[acquirer.flow] = self.holders[acquirer.request] = acquirer.flow
+            self.last_acquirer = acquirer.flow
+            self.callers = (current_flow(), *map(task_key, _awaiting.tasks_awaiting_caller()))
+        # A test runs several requests in one transaction, which it rolls back afterwards. One that
+        # has begun in the request's own task is that of outer middleware, which commits.
+        request = current_request.get()
+        if request and request is not self.request and request.task != self.task:
+            request.outer_transactions.add(self)
+        return super().keep(hold, flags)
+
+    def end(self, may_wait: bool = True) -> list[asyncio.Future[None]]:
+        self.releases += super().end(may_wait)
+        return self.releases
+
+
+class OfConnection(Base):
+    may_have_written = has_written = False
+    session: OfSession | None = None
+
+    def __init__(self, root: Any) -> None:
+        super().__init__(root)
+        vars(root.connection)[ATTRIBUTE] = self
+
+    @property
+    def parts(self) -> list[Base]:
         return [self, self.session] if self.session and self.session.is_open else [self]
 
-    def is_among(self, ids: set[int]) -> bool:
+    @property
+    def is_active(self) -> bool:
+        return self.is_open and (root := self.subject()) is not None and root.is_active
+
+    @property
+    def responsible(self) -> Transaction | None:
+        last = self.parts[-1]
+        return last if last.can_commit and last.has_changes() else None
+
+    def _connection(self) -> Any:
+        """Return the Connection, or None if the transaction is over."""
         root = self.subject()
-        return root is not None and id(root.connection) in ids
+        is_usable = root is not None and root.is_active and not root.connection.invalidated
+        return root.connection if is_usable and self.is_open else None
 
-    def has_changes(self, since: float = 0) -> bool:
-        return self.has_written and self.used_at >= since and self._is_active()
+    def has_changes(self, for_certain: bool = False) -> bool:
+        if not self.may_have_written or (connection := self._connection()) is None:
+            return False
+        is_in_doubt = not self.has_written and connection.dialect.name == "postgresql"
+        return not (for_certain and is_in_doubt) and not _statements.autocommits(connection)
 
-    def hides(self, query: Query, since: float) -> bool:
-        return (
-            self.has_changes()
-            and id(query.connection) != self.driver_id
-            and query.database == _database_of(self.engine)
-            and self.footprint.affects(query, since)
-        )
+    def runs_on(self, driver: object) -> bool:
+        connection = self._connection()
+        return connection is not None and connection.connection.dbapi_connection is driver
 
-    def _is_active(self) -> bool:
-        return bool((root := self.subject()) is not None and root.is_active)
+    def is_in(self, database: Hashable) -> bool:
+        connection = self._connection()
+        return connection is not None and database_of(connection.engine) == database
+
+    def hides(self, connection: object, database: Hashable) -> bool:
+        return self.has_changes() and not self.runs_on(connection) and self.is_in(database)
+
+    def follow(self) -> None:
+        if self.is_followed or (connection := self._connection()) is None:
+            return
+        super().follow()
+        connection.info[ATTRIBUTE] = self
+        dialect, mark = connection.dialect, object()
+        if vars(dialect).setdefault(ATTRIBUTE, mark) is mark:
+            for name, wrapper in _WRAPPERS.items():
+                setattr(dialect, name, functools.partial(wrapper, getattr(dialect, name)))
+
+    def check_locks(self) -> None:
+        if (connection := self._connection()) is not None and self.has_changes():
+            _usage.watch_blocks(self)
+            is_async = connection.dialect.is_async
+            wait = sys.modules["sqlalchemy.util"].await_only if is_async else None
+            check_before_commit(*self.parts, wait=wait)
+
+    def commit(self, commit: Callable[[], None]) -> None:
+        connection = self._connection()
+        try:
+            commit()
+        except BaseException:
+            self.end_without_commit()
+            raise
+        self.has_committed, self.may_have_written = True, False
+        await_releases(self.end(), connection is not None and connection.dialect.is_async)
 
     def end_without_commit(self) -> None:
         """End the session's transaction too, which can now only roll back."""
-        self.has_committed = False
+        self.has_committed = self.may_have_written = False
         with contextlib.ExitStack() as cleanup:
             for part in self.parts:
                 cleanup.callback(part.end)
 
-    def end_if_committed(self) -> None:
-        if self.has_committed and not self._is_active():
-            self.end()
 
-    def poll_for_end(self) -> None:
-        """No event follows the commit of a connection that stays open."""
-        while self.is_open:
-            time.sleep(_COMMIT_POLL_S)
-            self.end_if_committed()
-
-
-class _OfSession(_Transaction):
-    seen_acquire: object = None  # _latest_acquire at the last change of an attribute
+class OfSession(Base):
+    has_many_changes = False  # true until the next flush
 
     def __init__(self, session: object) -> None:
-        self.connections: list[_OfConnection] = []
-        self.unflushed = Unflushed()
         super().__init__(session)
+        self.connections: list[OfConnection] = []
+        vars(session)[ATTRIBUTE] = self
+        self.join_caller()
 
-    def is_among(self, ids: set[int]) -> bool:
-        if (session := self.subject()) is None:
-            return False
-        proxies = sys.modules.get("sqlalchemy.ext.asyncio")
-        proxy = proxies.async_session(session) if proxies else None
-        return id(session) in ids or (proxy is not None and id(proxy) in ids)
+    @property
+    def responsible(self) -> Transaction | None:
+        return self if self.can_commit and self.has_changes() else None
 
-    def has_changes(self, since: float = 0) -> bool:
-        if any(each.has_changes(since) for each in self.connections):
+    def has_changes(self, for_certain: bool = False) -> bool:
+        if self.has_many_changes or any(each.has_changes(for_certain) for each in self.connections):
             return True
-        session = self.subject()
-        return session is not None and self.unflushed.has_changes(session)
+        count = 0 if (session := self.subject()) is None else _unflushed.count_changes(session)
+        self.has_many_changes = count > _unflushed.MANY
+        return count > 0
 
-    def hides(self, query: Query, since: float) -> bool:
-        session = self.subject()
-        if session is None or any(id(query.connection) == c.driver_id for c in self.connections):
+    def hides(self, connection: object, database: Hashable) -> bool:
+        if any(each.runs_on(connection) for each in self.connections) or not self.has_changes():
             return False
-        if any(each.hides(query, since) for each in self.connections):
-            return True
-        for mapper, tables in _unflushed.changed_tables(session):
-            try:
-                database = _database_of(session.get_bind(mapper).engine)
-            except Exception:  # noqa: BLE001 - a sharded session cannot tell, so assume the worst
-                database = query.database
-            if database == query.database and (
-                query.may_read(tables)
-                or any(each.footprint.affects(query, since) for each in self.connections)
-            ):
-                return True
-        return False
+        if self.connections:
+            return any(each.is_in(database) for each in self.connections)
+        bind = getattr(self.subject(), "bind", None)
+        return bind is None or database_of(bind.engine) == database
 
-    def snapshot(self) -> object:
-        session = self.subject()
-        return object() if session is None else self.unflushed.snapshot(session)
+    def follow(self) -> None:
+        super().follow()
+        for each in self.connections:
+            each.follow()
 
-    def needs(self, hold: Any) -> bool:
-        # A lock under which the session was neither used nor changed protects none of its data.
-        is_used = self.used_at >= hold._started_at
-        return super().needs(hold) and (is_used or hold._snapshots.get(self) != self.snapshot())
+    def end(self, may_wait: bool = True) -> list[asyncio.Future[None]]:
+        try:
+            for each in self.connections if self.is_open else ():
+                self.has_committed |= each.has_committed
+                # A session that has joined the transaction of a Connection has committed nothing.
+                if each.has_changes():
+                    each.request = None  # it began before the session
+                    each.loss_checks += self.loss_checks
+                    for hold in self.holds:
+                        each.keep(hold)
+                    each.used_names |= self.used_names
+                    each.holders |= self.holders
+        finally:
+            super().end(may_wait)
+        return self.releases
 
 
-def _database_of(engine: Any) -> Hashable:
+def database_of(engine: Any) -> Hashable:
     url = engine.url
     if url.database in (None, "", ":memory:") and not url.host:
         return id(engine.pool)
-    return identify_database(url.get_backend_name(), url.host, url.port, url.database)
+    return _usage.identify_database(url.get_backend_name(), url.host, url.port, url.database)
 
 
-# ---- The caller's transactions ----
+def of_connection(connection: Any) -> OfConnection | None:
+    if (root := connection.get_transaction()) is None:
+        return None
+    found: OfConnection | None = vars(root.connection).get(ATTRIBUTE)
+    if found and found.subject() is root:
+        return found if found.is_open else None
+    return OfConnection(root) if root.is_active else None
 
 
-def note_acquire(hold: Any) -> None:
-    """Record who is starting to acquire `hold`, and the state of that flow's sessions."""
-    global _latest_acquire
-    if listen():
-        _latest_acquire = object()
-        flow = hold._flow = current_flow()
-        hold._request = request_of(flow)
-        sessions = (each for each in _open.copy() if isinstance(each, _OfSession))
-        hold._snapshots = {each: each.snapshot() for each in sessions if flow in each.flows}
+def of_session(session: object) -> OfSession:
+    found: OfSession | None = vars(session).get(ATTRIBUTE)
+    return found if found and found.is_open else OfSession(session)
 
 
-def with_kept_locks(hold: Any = None) -> list[Transaction]:
-    """Return the caller's transactions that keep locks. `hold` is an acquire that is starting."""
-    if not (candidates := [each for each in _open.copy() if each.kept]):
-        return []
-    flow = current_flow()
-    own = [each for each in candidates if flow in each.flows]
-    for each in own:
-        if isinstance(each, _OfConnection):
-            each.end_if_committed()
-    keys = [(hold._connection, name) for name in hold.names] if hold else []
-    others = [each for each in candidates if each not in own and any(map(each.kept.get, keys))]
-    if others:
+# ---- The transactions of an acquire ----
+
+
+def check_option(transaction: object) -> None:
+    """Validate the option `transaction` of Client.lock()."""
+    if not any(hasattr(transaction, name) for name in ("in_transaction", "registry")):
+        raise TypeError(
+            f"transaction={transaction!r}: must be a session or connection of SQLAlchemy"
+        )
+
+
+def _resolve(target: Any) -> list[Base]:
+    """Return the current transaction of a session or connection, and that of its session or bind."""
+    if not hasattr(target, "in_transaction"):
+        target = target()  # a scoped_session
+    target = getattr(target, "sync_session", None) or getattr(target, "sync_connection", target)
+    if target is None:
+        raise UsageError("transaction: start the AsyncConnection before you acquire the lock")
+    if hasattr(target, "bind"):
+        is_joined = hasattr(target.bind, "get_transaction")
+        return [of_session(target), *(_resolve(target.bind) if is_joined else [])]
+    return found.parts if (found := of_connection(target)) else []
+
+
+def _begun_by_caller() -> list[Base]:
+    task = task_key(current_task())
+    return [each for each in _begun.get() if each.task == task and each.is_active]
+
+
+class Acquirer:
+    """The code that acquires one lock. Create it in that code."""
+
+    def __init__(self, hold: Any) -> None:
+        self.flow = current_flow()
+        self.request = request_of(self.flow)
+        self._keys, self._given = keys_of(hold), hold._settings.transaction
+        self._usage: _usage.Usage | None = hold._usage
+        self._own = _begun_by_caller()
+        for each in self._own:
+            each.follow()  # it may commit under the lock without a further statement
+        if self.flow not in (known := _acquirers.get()):
+            _acquirers.set((self.flow, *filter(future_of, known)))
+
+    def find_enterable(self) -> list[Base]:
+        """Return the transactions whose kept locks the acquire may enter."""
+        found = [] if self._given is None else _resolve(self._given)
+        for each in {each for key in self._keys for each in transactions_by_name.get(key, ())}:
+            if isinstance(each, Base) and each.can_commit and self._works_for_holder_of(each):
+                found.append(each)
+        return found
+
+    def _works_for_holder_of(self, transaction: Base) -> bool:
         # FastAPI runs background tasks before a dependency commits, so they cannot wait for that.
-        request = request_of(flow)
-        own += [each for each in others if _keeps_for_request(each, keys, request)]
-        own += _passed_to_caller(others) + _bound_to_global_factory(others)
-    return [each for each in dict.fromkeys(own) if each.can_commit]
+        if self.flow in transaction.holders or self.request in transaction.holders:
+            return not is_abandoned(transaction.holders.get(self.request, self.flow))
+        flows = [flow for flow in _acquirers.get() if flow in transaction.holders]
+        if has_returned(transaction.last_acquirer):
+            if self.flow in transaction.callers:
+                return True
+            flows += transaction.callers
+        return any(task and _awaiting.is_awaited_by(task) for task in map(future_of, flows))
 
+    def find_users(self, is_unseen: bool) -> list[Base]:
+        """At the release, return the transactions that pawl has not seen being used under the lock.
 
-def _keeps_for_request(transaction: Transaction, keys: list[Any], request: Flow) -> bool:
-    holds = [hold for key in keys if (hold := transaction.kept.get(key))]
-    matches = {hold._request == request and not is_abandoned(hold._flow) for hold in holds}
-    return matches == {True}
-
-
-def _bound_to_global_factory(candidates: list[_Transaction]) -> list[_Transaction]:
-    """Return the transactions that the sessions of a global sessionmaker of the caller would join.
-
-    A test suite binds its sessionmaker to one connection, and rolls that back after each test.
-    """
-    if "sqlalchemy.orm" not in _followed:
+        Args:
+            is_unseen: Whether the holder has worked in a context that lacks the lock.
+        """
+        usage, given, self._given = self._usage, self._given, None  # do not keep the session alive
+        assert usage
+        if given is not None:
+            return _resolve(given)
+        own = [*self._own, *_begun_by_caller()]
+        requests = (self.request, request_of(current_flow())) if is_unseen else ()
+        for reference in _unplaced.keyrefs():
+            use = _unplaced.get(each) if (each := reference()) else None
+            if not each or not use or use.time < usage.started_at:
+                continue
+            if use.request in requests or (
+                use.has_returned and (each in own or use.has_returned())
+            ):
+                usage.transactions = [*usage.transactions, each]
+        # A query beside the caller's transaction can decide a change that is flushed later.
+        if is_unseen or (usage.has_statement and not usage.has_write):
+            return [each for each in own if each.has_changes(for_certain=True)]
         return []
-    orm, ids = sys.modules["sqlalchemy.orm"], set()
-    values: list[Any] = globals_of_caller()
-    for value in values:
-        # Do not use isinstance(), which would evaluate a lazy proxy.
-        factory = value.session_factory if issubclass(type(value), orm.scoped_session) else value
-        if issubclass(type(factory), orm.sessionmaker):
-            ids.add(id(factory.kw.get("bind")))
-    return [each for each in candidates if isinstance(each, _OfConnection) and each.is_among(ids)]
 
 
-def changed_by(flow: Flow | None) -> list[Transaction]:
-    return [each for each in _open.copy() if flow in each.flows and each.has_changes()]
-
-
-def changed_by_caller(hold: Any = None) -> list[Transaction]:
-    """Return the transactions with changes by the caller, its helpers, or the acquirer of `hold`."""
-    if not _open:
-        return []
-    flows = {current_flow(), hold and hold._flow}
-    since = hold._started_at if hold else 0
-    candidates = _open.copy()
-    own = [each for each in candidates if not flows.isdisjoint(each.flows)]
-    # The caller may have passed its session to a task or thread, which has returned by now.
-    own += _passed_to_caller(
+def keeping_for_caller() -> list[Transaction]:
+    """Return the transactions that keep a lock which the caller has acquired."""
+    found = {
         each
-        for each in candidates.difference(own)
-        if each.used_at >= since and not is_running(each.last_flow)
-    )
-    return [each for each in own if each.can_commit and each.has_changes()]
+        for some in transactions_by_name.copy().values()
+        for each in some
+        if isinstance(each, Base)
+    }
+    flow = current_flow() if found else None
+    return [each for each in found if flow in each.holders]
 
 
-def _passed_to_caller(candidates: Iterable[_Transaction]) -> list[_Transaction]:
-    transactions = list(candidates)
-    ids = objects_of_caller() if transactions else set()
-    found = [each for each in transactions if each.is_among(ids)]
-    return [*found, *(each for each in transactions if getattr(each, "session", None) in found)]
+def changed_by_caller(hold: Any) -> list[Transaction]:
+    """Return the transactions with changes that the caller has begun, or used under the hold."""
+    used = hold._usage.transactions if hold and hold._usage else []
+    users = [each for each in (*_begun_by_caller(), *used) if isinstance(each, Base)]
+    found = [responsible for each in users if isinstance(responsible := each.responsible, Base)]
+    for each in found:
+        each.follow()
+    return [*found]
 
 
-# ---- Events of a Connection ----
+def note_use(transaction: Base, link: _usage.Link | None, is_statement: bool) -> None:
+    """Record a statement or an unflushed change under the locks of the calling code.
+
+    A thread of run_in_executor() has no context, so it gets that of the code that has submitted the
+    call. Nothing tells for whom any other thread works. If that thread or call returns with its
+    changes uncommitted, it has handed them over, possibly to a holder. So they keep that lock.
+    """
+    links = [link]
+    is_thread = isinstance(current_task(), int)
+    if transaction.placed_at != _usage.latest and (is_thread or not link):
+        transaction.placed_at = _usage.latest
+        call, thread = _awaiting.current_call(), threading.current_thread()
+        is_over = call.future.done if call else lambda: not thread.is_alive()
+        context = _awaiting.context_of_caller(call) if call and is_thread else None
+        if context is not None:
+            links.append(context.get(_usage.current))
+        is_placed = context is not None or not is_thread
+        if not (link and is_placed):
+            request = request_of(current_flow())
+            _unplaced[transaction] = _Unplaced(
+                time.monotonic(), request, None if is_placed else is_over
+            )
+    for each in filter(None, links):
+        transaction.follow()
+        is_write = isinstance(transaction, OfConnection) and transaction.has_written
+        _usage.record(each, transaction, is_statement, is_write)
 
 
-def _existing(connection: Any) -> _OfConnection | None:
-    root = connection.get_transaction()
-    found: _OfConnection | None = None if root is None else _known.get(root)
+# ---- The methods of a dialect ----
+
+
+def _execute(execute: Callable[..., None], cursor: object, *rest: Any, **keywords: Any) -> None:
+    execute(cursor, *rest, **keywords)
+    link = _usage.innermost() if _usage.held else None
+    if not link or (context := keywords.get("context", rest[-1])) is None:
+        return
+    if not (transaction := of_connection(context.root_connection)):
+        return
+    if transaction.may_have_written and not transaction.has_written:
+        has_written = _statements.has_left_changes(context.root_connection, cursor, context)
+        if has_written is not None:
+            transaction.may_have_written = transaction.has_written = has_written
+    if transaction.may_have_written:
+        _usage.record(link, transaction, True, transaction.has_written)
+        _usage.watch_blocks(transaction)
+
+
+def _followed_on(connection: Any) -> OfConnection | None:
+    """Return the transaction of a Connection or a pooled connection if it has met a lock."""
+    info = getattr(connection, "info", None)
+    found = info.get(ATTRIBUTE) if isinstance(info, dict) else None
     return found if found and found.is_open else None
 
 
-def _of_connection(connection: Any) -> _OfConnection | None:
-    if found := _existing(connection):
-        return found
-    if (root := connection.get_transaction()) is None or not root.is_active:
-        return None
-    found = connection.info[_INFO_KEY] = _OfConnection(root, connection)
-    return found
+def _commit(commit: Callable[[Any], None], pooled: Any) -> None:
+    if not (transaction := _followed_on(pooled)):
+        return commit(pooled)
 
+    check_locks = transaction.check_locks
 
-def _before_statement(
-    connection: Any, _cursor: object, text: str, _values: object, context: Any, _many: bool
-) -> None:
-    if _stale.reentries:
-        is_built = not getattr(context, "is_text", True)
-        driver = connection.connection.dbapi_connection
-        _stale.check(Query(text, driver, _database_of(connection.engine), lambda _: is_built))
-
-
-def _after_statement(
-    connection: Any, cursor: object, text: str, _values: object, context: Any, _many: bool
-) -> None:
-    if not (transaction := _of_connection(connection)):
-        return
-    for part in transaction.parts:
-        part.note_use()
-    statement = _sql.parse(text)
-    if statement.may_write and not transaction.has_written:
-        is_lazy = bool(context and context.execution_options.get("stream_results"))
-        transaction.has_written = _sql.has_left_changes(statement, connection, cursor, is_lazy)
-    if transaction.has_written or not statement.may_write:
-        transaction.footprint.add(statement)
-    if transaction.has_written:
-        transaction.watch_blocks_of_caller()
-
-
-def _check_locks(connection: Any, *_: object) -> None:
-    if (transaction := _existing(connection)) and transaction.has_written:
-        transaction.watch_blocks_of_caller()
-        wait = sys.modules["sqlalchemy.util"].await_only if connection.dialect.is_async else None
-        check_before_commit(*transaction.parts, wait=wait)
-
-
-def _before_commit(connection: Any) -> None:
-    if not (transaction := _existing(connection)):
-        return
-    try:
-        _check_locks(connection)
-    except BaseException:
-        # After an exception from this event, SQLAlchemy sends no rollback. It would return the
-        # connection to the pool, and the next user would commit these changes.
+    def check_and_commit() -> None:
         try:
-            connection.connection.rollback()
+            check_locks()
         except BaseException:
-            connection.invalidate()  # a disconnect makes the database roll back
+            # After an exception from a commit, SQLAlchemy sends no rollback. It would return the
+            # connection to the pool, and the next user would commit these changes.
+            try:
+                pooled.rollback()
+            except BaseException:
+                pooled.invalidate()  # a disconnect makes the database roll back
+                raise
             raise
-        finally:
-            transaction.end_without_commit()
-        raise
-    transaction.has_committed = True
-    if transaction.kept and transaction.parts == [transaction]:
-        with contextlib.suppress(RuntimeError):  # out of threads: the connection's close ends it
-            threading.Thread(
-                target=transaction.poll_for_end, name="pawl-commit", daemon=True
-            ).start()
+        commit(pooled)
+
+    return transaction.commit(check_and_commit)
 
 
-def _before_rollback(connection: Any, *_: object) -> None:
+def _prepare(prepare: Callable[[Any, object], None], connection: Any, xid: object) -> None:
+    if transaction := _followed_on(connection):
+        transaction.check_locks()
+    prepare(connection, xid)
+
+
+def _commit_prepared(commit: Callable[..., None], connection: Any, *rest: Any, **more: Any) -> None:
+    run = functools.partial(commit, connection, *rest, **more)
+    return transaction.commit(run) if (transaction := _followed_on(connection)) else run()
+
+
+def _roll_back(roll_back: Callable[..., None], connection: Any, *rest: Any, **more: Any) -> None:
     # Other connections never see these changes, so the release need not wait for the rollback.
-    if transaction := _existing(connection):
+    if transaction := _followed_on(connection):
         transaction.end_without_commit()
+    roll_back(connection, *rest, **more)
 
 
-def _on_error(context: Any) -> None:
-    transaction = None if context.connection is None else _existing(context.connection)
-    if transaction and transaction.has_committed:  # the commit has failed
-        transaction.end_without_commit()
-
-
-def _on_return_to_pool(_dbapi_connection: object, record: Any, *_: object) -> None:
-    """End the transaction of a connection that was closed or invalidated."""
-    transaction = record.info.pop(_INFO_KEY, None) if record else None
-    if transaction and transaction.is_open:
-        if transaction.has_committed:
-            transaction.end()
-        else:
-            transaction.end_without_commit()
-
-
-# ---- Events of a Session ----
-
-
-def _of_session(session: object) -> _OfSession:
-    found: _OfSession | None = _known.get(session)
-    if not found or not found.is_open:
-        return _OfSession(session)
-    found.note_use()
-    return found
-
-
-def _before_attach(session: object, instance: object) -> None:
-    _of_session(session).unflushed.watch_containers_of(instance)
-
-
-def _on_attribute_change(state: Any, value: object, *_: object) -> None:
-    if (session := state.session) is None:
-        return
-    own: _OfSession | None = _known.get(session)
-    # Identifying the caller is slow, and once per acquire is enough.
-    if not own or not own.is_open or own.seen_acquire is not _latest_acquire:
-        acquire, own = _latest_acquire, _of_session(session)
-        own.seen_acquire = acquire
-    if type(value) in CONTAINERS:
-        own.unflushed.watch_containers_of(state.obj())
-
-
-def _after_session_begin(session: object, _transaction: object, connection: object) -> None:
-    own = _of_session(session)
-    if (transaction := _of_connection(connection)) and transaction not in own.connections:
-        transaction.session = own
-        own.connections.append(transaction)
-
-
-def _after_flush(session: object, _context: object) -> None:
-    _of_session(session).unflushed = Unflushed()
-
-
-def _after_session_end(session: object, ended: Any) -> None:
-    own: _OfSession | None = _known.pop(session, None) if ended.parent is None else None
-    if not own:
-        return
-    try:
-        for each in own.connections:
-            own.has_committed |= each.has_committed
-            each.end_if_committed()
-            # A session that has joined the transaction of a Connection has committed nothing.
-            if each.has_changes():
-                each.loss_checks += own.loss_checks
-                for hold in set(own.kept.values()):
-                    hold._also_keep_for(each)
-    finally:
-        own.end()
-    util = sys.modules["sqlalchemy.util"]
-    for release in [future for part in (own, *own.connections) for future in part.releases]:
-        # A synchronous session in a coroutine cannot await, so its release ends in the background.
+def await_releases(releases: list[asyncio.Future[None]], is_async: bool) -> None:
+    """A synchronous session in a coroutine cannot await, so its release ends in the background."""
+    for release in releases if is_async else ():
         with contextlib.suppress(sys.modules["sqlalchemy.exc"].MissingGreenlet):
-            util.await_only(asyncio.shield(release))
+            sys.modules["sqlalchemy.util"].await_only(asyncio.shield(release))
 
 
-# ---- Registration ----
-
-_EVENTS: dict[str, dict[str, dict[str, Callable[..., object]]]] = {
-    "sqlalchemy.engine": {
-        "Engine": {
-            "begin": lambda _: listen(),  # the application may import the ORM last
-            "before_cursor_execute": _before_statement,
-            "after_cursor_execute": _after_statement,
-            "commit": _before_commit,
-            "prepare_twophase": _check_locks,
-            "rollback": _before_rollback,
-            "handle_error": _on_error,
-        }
-    },
-    "sqlalchemy.pool": {"Pool": {"checkin": _on_return_to_pool, "invalidate": _on_return_to_pool}},
-    "sqlalchemy.orm": {
-        "Session": {
-            "before_attach": _before_attach,
-            "after_begin": _after_session_begin,
-            "after_flush_postexec": _after_flush,
-            "after_transaction_end": _after_session_end,
-        }
-    },
+_WRAPPERS: dict[str, Callable[..., None]] = {
+    "do_execute": _execute,
+    "do_executemany": _execute,
+    "do_execute_no_params": _execute,
+    "do_commit": _commit,
+    "do_rollback": _roll_back,
+    "do_prepare_twophase": _prepare,
+    "do_commit_twophase": _commit_prepared,
+    "do_rollback_twophase": _roll_back,
 }
-
-
-def listen() -> bool:
-    """Listen to the parts of SQLAlchemy that are imported. Return False if there are none."""
-    if "sqlalchemy" not in sys.modules:
-        return False
-    for name, classes in _EVENTS.items():
-        if name not in _followed and name in sys.modules:
-            module = importlib.import_module(name)  # waits for an import on another thread
-            if _followed.setdefault(name, mark := object()) is mark:
-                _register(module, classes)
-    return True
-
-
-def _register(module: object, classes: dict[str, dict[str, Callable[..., object]]]) -> None:
-    # The listeners would fail every statement of an older SQLAlchemy.
-    if not hasattr(sys.modules["sqlalchemy.engine"], "AdaptedConnection"):
-        if "Engine" in classes:
-            logger.warning("locks do not outlast transactions before SQLAlchemy 1.4.24: upgrade it")
-        return
-    for target, events in classes.items():
-        for event, listener in events.items():
-            sys.modules["sqlalchemy.event"].listen(getattr(module, target), event, listener)
-    if "Session" in classes:
-        _unflushed.listen_to_attributes(_on_attribute_change)
-
-
-class _ImportWatcher:
-    """Calls listen() when create_engine() imports its dialect, before any transaction can begin.
-
-    It is an import hook that never finds a module.
-    """
-
-    def find_spec(self, name: str, path: object = None, target: object = None) -> None:
-        if name.startswith("sqlalchemy.dialects.") and "sqlalchemy.engine" not in _followed:
-            listen()
-
-
-if not listen():
-    sys.meta_path.insert(0, _ImportWatcher())

@@ -1,54 +1,61 @@
-"""Transaction: the locks that one database transaction keeps, whichever library has opened it."""
+"""Transaction: the locks that one database transaction keeps, whichever library has opened it.
+
+libpawl keeps, lends, confirms and releases those locks. A subclass reports the commit and the end.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import contextvars
 import copy
+import functools
 import os
 import threading
-from collections.abc import Callable, Sequence
-from typing import Any, ClassVar
+from collections.abc import Callable, Hashable
+from typing import Any
 
-from ._errors import LockLost
-from ._footprint import Query
-from ._owner import Owner
+from . import _native as native
+from ._errors import LockLost, check
+from ._waiters import TaskWaiter
 
 # Lets synchronous code wait for a coroutine while the event loop runs, and returns its result.
 Wait = Callable[[Any], Any]
+Key = tuple[object, str]  # a client's connection, and a lock name
+
+# The open transactions of this process that keep each name.
+transactions_by_name: dict[Key, tuple[Transaction, ...]] = {}
+# The web request that pawl's middleware has begun. It keeps locks as a transaction does.
+current_request: contextvars.ContextVar[Any] = contextvars.ContextVar("request", default=None)
+_mutex = threading.RLock()  # the garbage collector can end a transaction inside any method
+
+
+def keys_of(hold: Any) -> list[Key]:
+    return [(hold._connection, name) for name in hold.names]
 
 
 class Transaction:
-    """The locks of one open transaction. A subclass finds out when it commits and ends.
+    """The locks of one open transaction.
 
     Attributes:
+        holds: The holds whose release waits for the transaction.
+        used_names: The kept names under which it has run a statement, or recorded a change.
         loss_checks: Functions that return the known loss of a lock that the transaction relies on.
             If one of them returns a loss at the commit, the transaction is rolled back instead.
-        store_checks: Functions that run before those, and ask the store whether a lock is lost.
-            Each returns whether the store has replied.
-        at_end: Callbacks that run after the commit or rollback, such as releases.
-        after_releases: Callbacks that run after those.
-        mutex: Keeps the transaction from ending while another thread adds to `at_end`.
-        owners: The owner that the transaction's locks share, by connection and label.
-        kept: The holds that have ended and wait for the transaction, by connection and name.
-        users: The acquires in the transaction that may still be in use, by connection and name.
+        at_end: Callbacks that run after the releases, the newest first.
     """
 
-    # Set by _keeping, which knows the `with` blocks. It returns the holds of the open blocks around
-    # the caller, each with a function that tells whether the caller works for that block.
-    find_blocks: ClassVar[Callable[[], dict[Any, Callable[[], bool]]]]
+    is_open = True
+    has_committed = False
 
     def __init__(self) -> None:
+        self.holds: list[Any] = []
+        self.used_names: set[Key] = set()
+        self._hold_of: dict[Key, Any] = {}
         self.loss_checks: list[Callable[[], LockLost | None]] = []
-        self.store_checks: list[Callable[[Wait | None], bool]] = []
-        self.at_end = contextlib.ExitStack()
-        self.after_releases = self.at_end.enter_context(contextlib.ExitStack())
-        self.mutex = threading.RLock()
-        self.is_open = True
-        self.has_committed = False
-        self.owners: dict[tuple[object, str], Owner] = {}
-        self.kept: dict[tuple[object, str], Any] = {}
-        self.users: dict[tuple[object, str], list[Any]] = {}
-        self._blocks: dict[Any, bool] = {}
+        self.at_end: list[Callable[[], object]] = []
+        self.watched: dict[Any, bool] = {}  # see _usage.watch_blocks()
+        self._pointers: dict[Any, native.TransactionPointer] = {}
         self._pid = os.getpid()
 
     @property
@@ -56,44 +63,120 @@ class Transaction:
         """False after the transaction's end, and in a forked child."""
         return self.is_open and self._pid == os.getpid()
 
-    def needs(self, hold: Any) -> bool:
-        """Return whether the next holder could miss changes of this transaction."""
-        return self.can_commit
+    @property
+    def responsible(self) -> Transaction | None:
+        """Who must keep a lock under which this transaction was used. None if that needs no lock."""
+        return self if self.can_commit else None
 
-    def hides(self, query: Query, since: float) -> bool:
-        """Return whether the query would miss changes under a lock that was requested at `since`."""
-        raise NotImplementedError
+    def hides(self, connection: object, database: Hashable) -> bool:
+        """Return whether a query through this driver connection would miss uncommitted changes."""
+        return False
 
-    def release(self, hold: Any) -> None:
-        """Release a hold that has waited for the end of this transaction."""
-        hold._release_after_work()
+    def pointer_for(self, connection: Any) -> native.TransactionPointer:
+        """Return libpawl's transaction for one client. It is NULL if that client is closed."""
+        if (pointer := self._pointers.get(connection)) is None:
+            pointer = native.TransactionPointer()
+            if (result := connection.call(native.transaction_new, pointer)) != native.ECLOSED:
+                check(result)
+            pointer = self._pointers.setdefault(connection, pointer)
+        return pointer
+
+    def keep(self, hold: Any, flags: int = 0) -> bool:
+        """Delay the release of a hold. Return False if this transaction does not need it."""
+        with _mutex:
+            if not self.is_open:
+                return False
+            result = native.transaction_keep(
+                self.pointer_for(hold._connection), hold._pointer, flags
+            )
+            if result != native.OK:
+                # The application may catch this error, and must not commit without the lock.
+                if result < 0 and result != native.ENOTHELD:
+                    self.loss_checks.append(functools.partial(hold._loss, native.ENOTHELD))
+                    check(result, hold.names)
+                return False
+            self.holds.append(hold)
+            hold._kept_by.add(self)
+            for key in keys_of(hold):
+                self._hold_of[key] = hold
+                if self not in (known := transactions_by_name.get(key, ())):
+                    transactions_by_name[key] = (*known, self)
+        return True
+
+    def check_entry(self, hold: Any) -> None:
+        """Raise LockLost if a kept lock is lost that the hold has entered."""
+        for key in keys_of(hold):
+            if kept := self._hold_of.get(key):
+                kept._check_reentry()
 
     def refuse_commit(self, error: LockLost) -> None:
         self.loss_checks.append(lambda: copy.copy(error))
 
-    def watch_blocks_of_caller(self) -> None:
-        """Refuse the commit if a `with` block around the caller loses its lock."""
-        blocks = Transaction.find_blocks().items()
-        if found := {hold: works_for() for hold, works_for in blocks if hold not in self._blocks}:
-            open_or_lost = (each for each in self._blocks if each._losses or not each._released)
-            self._blocks = {each: self._blocks[each] for each in open_or_lost} | found
-
     def find_loss(self) -> LockLost | None:
-        watched = [hold._find_loss for hold, is_watched in self._blocks.items() if is_watched]
-        return next(filter(None, (check() for check in self.loss_checks + watched)), None)
+        holds = [*self.holds, *(hold for hold, counts in self.watched.items() if counts)]
+        checks = [*self.loss_checks, *(hold._find_loss for hold in holds)]
+        return next(filter(None, (find() for find in checks)), None)
 
-    def end(self) -> None:
-        """Release the kept locks. Repeating the call does nothing."""
-        with self.mutex:
-            was_open, self.is_open = self.is_open, False
-        if not was_open:
-            return
-        try:
-            self.at_end.close()
-        finally:
+    def confirm(self, wait: Wait | None) -> None:
+        """Let libpawl find a loss that no renewal has found yet, and the release would too late."""
+        for connection, pointer in self._pointers.copy().items() if self.holds else ():
+            if wait:
+                wait(_start(connection, native.transaction_confirm_async, pointer))
+            else:
+                connection.blocking(functools.partial(native.transaction_confirm, pointer))
+
+    def release(self, may_wait: bool = True) -> list[asyncio.Future[None]]:
+        """Release the kept locks. In an event loop, return futures that nobody needs to await."""
+        with _mutex:
+            pointers, holds = self._pointers, self.holds
+            keys, self._hold_of = self._hold_of, {}
+            self._pointers, self.holds, self.used_names = {}, [], set()
+            for key in keys:
+                if rest := tuple(
+                    each for each in transactions_by_name.pop(key) if each is not self
+                ):
+                    transactions_by_name[key] = rest
+        futures = []
+        for connection, pointer in pointers.items():
+            if not (own := [hold for hold in holds if hold._connection is connection]):
+                continue
+            if may_wait and asyncio._get_running_loop():
+                futures.append(_start(connection, native.transaction_end_async, pointer))
+                futures[-1].add_done_callback(functools.partial(self._report_release, own))
+                continue
+            try:
+                if may_wait:
+                    connection.blocking(functools.partial(native.transaction_end, pointer))
+            finally:
+                native.transaction_end_async.quick(pointer, native.NO_CALLBACK, None)
+                self._report_release(own)
+        return futures
+
+    def _report_release(self, holds: list[Any], _: object = None) -> None:
+        for hold in holds:
+            hold._leave(self)
+
+    def end(self, may_wait: bool = True) -> list[asyncio.Future[None]]:
+        """Like release(), and then run the callbacks. Repeating the call does nothing."""
+        with _mutex:
+            was_open, self.is_open = self.can_commit, False
+        if not was_open:  # a forked child must not release the locks of its parent
+            return []
+        with contextlib.ExitStack() as cleanup:
+            for callback in self.at_end:
+                cleanup.callback(callback)
             # Break the reference cycles between the transaction and its holds.
-            self.loss_checks, self.store_checks, self.kept, self.users = [], [], {}, {}
-            self._blocks = {}
+            self.at_end, self.loss_checks, self.watched = [], [], {}
+            releases = self.release(may_wait)
+        return releases
+
+
+def _start(
+    connection: Any, function: native.AsyncFunction, pointer: native.TransactionPointer
+) -> asyncio.Future[None]:
+    waiter = TaskWaiter()
+    connection.start_for_lock(function, pointer, lambda *_: None, waiter)
+    return waiter.as_future()
 
 
 def check_before_commit(*parts: Transaction, wait: Wait | None = None) -> None:
@@ -103,9 +186,8 @@ def check_before_commit(*parts: Transaction, wait: Wait | None = None) -> None:
         parts: The objects that describe the transaction, such as its session and its connection.
         wait: How to wait for the store. By default, the thread blocks.
     """
-    for ask_store in dict.fromkeys(each for part in parts for each in part.store_checks):
-        if not ask_store(wait):
-            break  # do not wait for a silent store once per lock
+    for part in parts:
+        part.confirm(wait)
     for part in parts:
         if error := part.find_loss():
             message = (
@@ -118,15 +200,9 @@ def check_before_commit(*parts: Transaction, wait: Wait | None = None) -> None:
             raise error
 
 
-def share_owner(key: tuple[object, str], owner: Owner, among: Sequence[Transaction]) -> None:
-    """Let the transactions that have no owner for `key` use this one."""
-    sources = [each for each in among if each.owners.get(key) == owner]
-    for transaction in among:
-        if key not in transaction.owners:
-            transaction.owners[key] = owner
-            # The store cannot keep the holders of one owner apart, so each transaction that uses
-            # the owner must know them, even after the transaction in which they began has ended.
-            for source in sources:
-                for name, users in source.users.items():
-                    known = transaction.users.setdefault(name, [])
-                    known += [user for user in users if user._is_in_use and user not in known]
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(
+        before=_mutex.acquire,
+        after_in_parent=_mutex.release,
+        after_in_child=_mutex._at_fork_reinit,  # type: ignore[attr-defined]
+    )

@@ -2,61 +2,33 @@
 
 from __future__ import annotations
 
-import collections
-import json
+import functools
 import sys
-import weakref
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 # Examining all unflushed objects at every lock would make a loop over many rows quadratic.
-_MAX_OBJECTS = 32
-CONTAINERS = (dict, list)
+MANY = 32
 
 
-class Unflushed:
-    """The unflushed objects of one session. Create a new instance after each flush."""
-
-    def __init__(self) -> None:
-        self._has_many = False
-        self._latest: collections.deque[weakref.ref[object]] = collections.deque([], _MAX_OBJECTS)
-
-    def watch_containers_of(self, instance: object) -> None:
-        self._latest.append(weakref.ref(instance))
-
-    def has_changes(self, session: Any) -> bool:
-        if self._has_many:
-            return True
-        new, deleted, dirty = session.new, session.deleted, session.dirty
-        self._has_many = len(new) + len(deleted) + len(dirty) > _MAX_OBJECTS
-        return bool(self._has_many or new or deleted or any(map(session.is_modified, dirty)))
-
-    def snapshot(self, session: Any) -> object:
-        """Return a value that differs after the changes that no event reports.
-
-        These are Session.delete(), and a change inside the JSON document of a recent object.
-        """
-        # The public property copies the objects.
-        deleted = getattr(session, "_deleted", None) or session.deleted
-        instances = (each for ref in self._latest.copy() if (each := ref()) is not None)
-        values = [v for each in instances for v in vars(each).values() if type(v) in CONTAINERS]
-        try:
-            return len(deleted), json.dumps(values, default=id)
-        except (TypeError, ValueError):  # an unusual key, or a cycle
-            return object()
+def count_changes(session: Any) -> int:
+    """Return the number of changed objects. Above MANY, it includes those with an equal value."""
+    count, dirty = len(session.new) + len(session.deleted), session.dirty
+    if count + len(dirty) > MANY:
+        return count + len(dirty)
+    return count + sum(bool(session.is_modified(each)) for each in dirty)
 
 
-def changed_tables(session: Any) -> Iterator[tuple[Any, set[str]]]:
-    """Yield the mapper of each changed class, with the tables that a flush may write for it."""
-    inspect = sys.modules["sqlalchemy"].inspect
-    changed = [*session.new, *session.deleted, *filter(session.is_modified, session.dirty)]
-    for mapper in {inspect(each).mapper for each in changed}:
-        related = [each for each in mapper.relationships if each.direction.name != "MANYTOONE"]
-        tables = [
-            *mapper.tables,
-            *(r.target if r.secondary is None else r.secondary for r in related),
-        ]
-        yield mapper, {str(getattr(table, "name", "")).lower() for table in tables}
+def listen_to_deletions(session_class: Any, on_change: Callable[[object], None]) -> None:
+    """Call `on_change(session)` after Session.delete(), which has no event."""
+    delete = session_class.delete
+
+    @functools.wraps(delete)
+    def delete_and_report(session: object, *args: object, **kwargs: object) -> None:
+        delete(session, *args, **kwargs)
+        on_change(session)
+
+    session_class.delete = delete_and_report
 
 
 def listen_to_attributes(on_change: Callable[..., None]) -> None:

@@ -62,8 +62,8 @@ def test_handle_lends_its_owner_only_as_a_block(client):
 def test_multi_key_blocks_reenter_the_names_that_are_held(client):
     with client.lock("a"), client.lock("a", "b", wait=0), client.lock("b", wait=0) as inner:
         assert inner.hold_count == 2
-    with client.lock("a"), client.lock("b"), pytest.raises(pawl.UsageError, match="pawl.owner"):
-        client.lock("a", "b").acquire()
+    with client.lock("a"), client.lock("b"), client.lock("a", "b", wait=0) as both:
+        assert both.hold_count == 2
     with pawl.owner(), client.lock("a"), client.lock("b"), client.lock("a", "b", wait=0):
         pass
 

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from python_binding import PROGRAMS, pawl, run_python
+from python_binding import PROGRAMS, run_python
 
 import stores
 
@@ -92,55 +92,27 @@ def test_first_lock_finds_an_open_session_in_any_import_order(imports: tuple[str
     run_python("-c", "\n".join(["import sys", *imports, FIRST_LOCK]))
 
 
-WRITES = [
-    "UPDATE items SET stock = 0",
-    "/* SELECT */ insert into sales default values",
-    "CALL sell(1)",
-    "SELECT sell(1)",
-    "SELECT round(sell(1))",
-    "SELECT '--', id INTO copy FROM items",
-    "SELECT 'it\\'s', id INTO copy FROM items WHERE name = 'a'",
-    "SELECT $$'$$, id INTO copy FROM items WHERE name = 'a'",
-    "SELECT shop.sell(%(id)s) AS sell_1",
-    "SELECT * FROM sell(1)",
-    "WITH sold AS (UPDATE items AS i SET stock = 0 RETURNING id) SELECT * FROM sold",
-    "WITH old AS (SELECT 1) DELETE FROM items",
-]
-READS = [
-    "SELECT timezone(%(zone)s, now()) AS timezone_1",
-    "SELECT gen_random_uuid()",
-    "SELECT nextval('sales_id_seq')",
-    "SELECT id, 'it''s moved into stock' FROM items",
-    "SELECT 1",
-    "SELECT now() AS now_1",
-    "-- UPDATE\nSELECT max(id) \nFROM items",
-    "SELECT * FROM items FOR UPDATE",
-    "SELECT count(*) FROM (SELECT id FROM items) AS anon_1",
-    "(SELECT 1) UNION (SELECT * FROM generate_series(1, 2))",
-    "WITH sold AS (SELECT 1) SELECT * FROM sold",
-    "SAVEPOINT sa_savepoint_1",
-    "SET LOCAL statement_timeout = 5",
-]
+READS = """
+from sqlalchemy import Column, Integer, MetaData, Table, func, literal_column, select, text
+from sqlalchemy.dialects import postgresql
+from pawl._statements import is_read
+
+items = Table("items", MetaData(), Column("id", Integer))
+reads = [select(items), select(func.count()).select_from(items), select(func.max(items.c.id))]
+reads += [select(items).with_for_update(), select(items).union(select(items))]
+others = [text("SELECT 1"), items.update().values(id=1), select(func.sell(1))]
+others += [select(func.max(func.sell(1))), select(literal_column("sell(1)"))]
+others += [select(items).where(text("sell(1)")), select(select(func.sell(1)).subquery())]
+others += [select(items.delete().returning(items.c.id).cte())]
+found = [each for each in reads + others if is_read(each.compile(dialect=postgresql.dialect()))]
+assert found == reads, list(map(str, found))
+"""
 
 
-def test_only_a_statement_that_may_write_counts_as_a_change() -> None:
-    assert [text for text in WRITES + READS if pawl._sql.parse(text).may_write] == WRITES
+def test_only_a_compiled_select_without_text_or_unknown_functions_is_a_read() -> None:
+    run_python("-c", READS)
 
 
-@pytest.mark.parametrize(
-    ("statement", "read", "written"),
-    [
-        ('SELECT a.id FROM shop."A" AS x, `b` y, c JOIN d ON true FOR UPDATE OF c', "abcd", ""),
-        ("SELECT extract(epoch FROM now()), 'from a'", "", ""),
-        ("INSERT INTO a(id) VALUES (1), (2) RETURNING id", "", "a"),
-        ("INSERT INTO a (id) SELECT p0 FROM (VALUES (1), (2)) AS rows(p0)", "", "a"),
-        ("INSERT INTO a SELECT * FROM b", "b", "a"),
-        ("INSERT INTO a VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 1", "a", "a"),
-        ("INSERT INTO a VALUES (1) ON DUPLICATE KEY UPDATE n = 1", "a", "a"),
-        ("UPDATE a JOIN b ON a.id = b.id SET b.n = 1, a.n = 2", "ab", "ab"),
-        ("WITH c AS (DELETE FROM a RETURNING id) SELECT * FROM b", "ab", "a"),
-    ],
-)
-def test_tables_of_a_statement(statement: str, read: str, written: str) -> None:
-    parsed = pawl._sql.parse(statement)
-    assert (parsed.tables_read, parsed.tables_written) == (set(read), set(written))
+def test_commit_needs_no_greenlet() -> None:
+    hidden = "import sys; sys.modules['greenlet'] = None"
+    run_python("-c", f"{hidden}; {CLIENT}; {ENGINE}; {ORM}{FIRST_LOCK}")

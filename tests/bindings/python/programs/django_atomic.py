@@ -75,7 +75,7 @@ def sell_in_block(request):
 def sell_without_reentry(request):
     lock = locks.lock("stock", reentrant=False)
     with lock:
-        pass
+        run("SELECT quantity FROM stock")
     with lock:  # must not wait for its own request
         with pytest.raises(pawl.LockBusy, match="reentrant=False"):
             locks.lock("stock").acquire()

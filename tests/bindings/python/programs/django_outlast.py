@@ -6,6 +6,7 @@ import contextvars
 import io
 import os
 import sys
+import time
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -81,6 +82,7 @@ def with_release_on_another_thread(lock: pawl.Lock) -> None:
 
 def in_savepoint_that_fails(lock: pawl.Lock) -> None:
     with contextlib.suppress(KeyError), transaction.atomic(), lock:
+        sell()
         raise KeyError
     sell()
 
@@ -146,8 +148,7 @@ class Outlast(unittest.TestCase):
 
         count_there = locks.lock("a")(Sale.objects.using("same").count)
         with transaction.atomic():
-            locks.lock("a")(Sale.objects.count)()
-            self.assertEqual(count_there(), 0)
+            self.assertEqual([count_there(), count_there(), held()], [0, 0, "a"])
             in_block(locks.lock("a"))
             for count in (count_there, count_in_thread):
                 self.assertRaisesRegex(pawl.UsageError, "would read old data", count)
@@ -157,6 +158,14 @@ class Outlast(unittest.TestCase):
                 )
         self.assertEqual(count_there(), 1)
         self.assert_ended(sales=1)
+
+    def test_lock_without_a_statement_ends_with_its_block(self) -> None:
+        with transaction.atomic():
+            sell()
+            with locks.lock("a"):
+                pass
+            locks.lock("b").acquire().release()
+            self.assert_ended(sales=1)
 
     def test_opt_out_releases_at_once(self) -> None:
         for way in WAYS:
@@ -261,15 +270,16 @@ class Outlast(unittest.TestCase):
     def test_lock_from_before_the_transaction_is_kept(self) -> None:
         handle = locks.lock("a").acquire()
         with transaction.atomic():
+            Sale.objects.count()
             handle.release()
             self.assertEqual(held(), "a")
             in_block(locks.lock("a"))
         self.assert_ended(sales=1)
 
     def test_lock_of_an_abandoned_generator_is_kept(self) -> None:
-        def rows() -> Iterator[None]:
+        def rows() -> Iterator[int]:
             with locks.lock("a"):
-                yield
+                yield Sale.objects.count()
 
         with transaction.atomic():
             for _ in rows():
@@ -303,19 +313,18 @@ class Outlast(unittest.TestCase):
             self.assert_ended(sales=len(names))
             self.assertRaisesRegex(pawl.Error, "closed", in_block, client.lock("a"))
 
-    def test_commit_stops_querying_a_store_that_does_not_reply(self) -> None:
-        real = pawl.Handle._has_ended_in_store
+    def test_commit_does_not_wait_for_a_store_that_does_not_reply(self) -> None:
         with (
-            pawl.Client(f"{sys.argv[1]}?command_timeout=500ms", wait=20) as client,
+            pawl.Client(sys.argv[1], wait=20) as client,
             redis.Redis.from_url(sys.argv[1].removeprefix("redis+")) as server,
-            mock.patch.object(pawl.Handle, real.__name__, autospec=True, side_effect=real) as query,
         ):
             with transaction.atomic():
                 for name in "xyz":
                     in_block(client.lock(name))
-                server.client_pause(3000)
+                server.client_pause(5000)
+                started = time.monotonic()
+            self.assertLess(time.monotonic() - started, 4)
             server.ping()  # returns when the pause has ended
-        query.assert_called_once()
         self.assert_ended(sales=3)
 
     def test_lock_outlasts_atomic_if_autocommit_is_off(self) -> None:

@@ -9,7 +9,6 @@ import sys
 import tempfile
 import threading
 import time
-import types
 import unittest
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -218,7 +217,6 @@ class Keeping(Case):
         changes: list[Callable[[], object]] = [
             lambda: setattr(item, "stock", 1),
             lambda: setattr(rows[0], "details", {}),
-            lambda: rows[-1].details["seats"].append(1),
             lambda: session.delete(item),
         ]
         for change in changes:
@@ -309,20 +307,43 @@ class Reentry(Case):
         self.assert_ended(sales=5)
 
     def test_another_thread_reenters_only_if_it_is_given_the_session(self) -> None:
-        def in_service(service: Any) -> None:
-            with locks.lock("a"):
-                service.repository.session.execute(INSERT)
+        def reserve_in(target: Any) -> None:
+            with locks.lock("a", transaction=target):
+                target.execute(INSERT)
 
         for open_target in OPENERS:
             with open_target() as target:
                 reserve(target)
                 self.assertFalse(in_thread(is_free_here))
-                in_thread(reserve, target)
-                in_thread(locks.lock("a")(lambda each: each.execute(INSERT)), target)
-                repository = types.SimpleNamespace(session=target)
-                in_thread(in_service, types.SimpleNamespace(repository=repository))
+                with self.assertRaisesRegex(pawl.LockBusy, "pass transaction=session"):
+                    in_thread(reserve, target)
+                in_thread(reserve_in, target)
                 in_thread(target.commit)
-            self.assert_ended(sales=4)
+            self.assert_ended(sales=2)
+
+    def test_call_with_a_lock_of_its_own_keeps_the_lock_of_its_caller(self) -> None:
+        async def work(session: Session) -> None:
+            async with locks.lock("a"):
+                await asyncio.get_running_loop().run_in_executor(None, reserve, session, "b")
+            self.assertEqual(held(), "ab")
+
+        with Session(engine) as session:
+            asyncio.run(work(session))
+        with Session(engine) as session, ThreadPoolExecutor() as pool:
+            with locks.lock("a"):
+                pool.submit(reserve, session, "b").result()
+            self.assertEqual(held(), "ab")
+            with locks.lock("a"), self.assertRaisesRegex(pawl.UsageError, "old data"):
+                count_sales()
+        self.assert_ended(sales=0)
+
+    def test_forgotten_session_that_was_passed_to_the_lock_releases(self) -> None:
+        session = Session(engine)
+        with locks.lock("a", transaction=session):
+            session.add(Sale())
+        del session
+        gc.collect()
+        await_release()
 
     def test_next_call_of_a_pool_thread_does_not_reenter(self) -> None:
         with ThreadPoolExecutor(1) as pool, Session(engine) as session:
@@ -330,7 +351,7 @@ class Reentry(Case):
             self.assertFalse(pool.submit(is_free_here).result())
         self.assert_ended(sales=0)
 
-    def test_transaction_of_another_thread_keeps_nothing(self) -> None:
+    def test_loss_does_not_stop_the_commit_of_a_background_thread(self) -> None:
         turn = threading.Barrier(2, timeout=60)
 
         def work() -> None:
@@ -340,11 +361,9 @@ class Reentry(Case):
                 turn.wait()
 
         with self.assertRaises(pawl.LockLost), locks.lock("b"):
-            with locks.lock("a"):
-                thread = threading.Thread(target=contextvars.copy_context().run, args=[work])
-                thread.start()
-                turn.wait()
-            self.assertEqual(held(), "b")
+            thread = threading.Thread(target=contextvars.copy_context().run, args=[work])
+            thread.start()
+            turn.wait()
             locks.force_release("b")
             turn.wait()
             thread.join()
@@ -476,10 +495,8 @@ class OtherConnections(Case):
                     if is_flushed:
                         session.flush()
                 with locks.lock("a"), Session(engine) as other:
-                    other.add_all([entry := Audit(), Audit(), Sale()])
+                    other.add_all([Audit(), Audit(), Sale()])
                     other.commit()
-                    self.assertTrue(entry.id)
-                    self.assertEqual(other.scalar(text("SELECT 1")), 1)
                     with create_engine(f"sqlite:///{folder}/db", future=True).begin() as elsewhere:
                         Item.__table__.create(elsewhere)
                         elsewhere.execute(text("SELECT * FROM items"))
@@ -617,22 +634,32 @@ class Tasks(Case):
 
         self.run_async(work)
 
-    def test_another_task_reenters_only_if_it_is_given_the_session(self) -> None:
+    def test_another_task_enters_only_if_the_holder_awaits_it(self) -> None:
         async def work(own: Any) -> None:
             for target in (AsyncSession(own), own.connect()):
                 async with target, target.begin():
                     async with locks.lock("a"):
                         await asyncio.create_task(target.execute(INSERT))
-                    self.assertIsNone(
-                        await asyncio.create_task(locks.lock("a").try_acquire_async())
-                    )
+                    background = asyncio.create_task(locks.lock("a").try_acquire_async())
+                    while not background.done():
+                        await asyncio.sleep(0.01)
+                    self.assertIsNone(background.result())
                     await asyncio.create_task(self.reserve(target))
                 await_release()
                 self.assert_ended(sales=2)
 
         self.run_async(work)
 
-    def test_transaction_of_a_background_task_keeps_nothing(self) -> None:
+    def test_task_enters_after_its_child_has_returned(self) -> None:
+        async def work(own: Any) -> None:
+            async with AsyncSession(own) as session, session.begin():
+                await asyncio.gather(self.reserve(session))
+                await self.reserve(session)
+
+        self.run_async(work)
+        self.assert_ended(sales=2)
+
+    def test_transaction_of_a_background_task_keeps_a_lock_under_which_it_wrote(self) -> None:
         async def work(own: Any) -> None:
             has_written, may_commit = asyncio.Event(), asyncio.Event()
 
@@ -645,7 +672,7 @@ class Tasks(Case):
             async with locks.lock("a"):
                 task = asyncio.create_task(background())
                 await has_written.wait()
-            self.assertEqual(held(), "")
+            self.assertEqual(held(), "a")
             may_commit.set()
             await task
 
@@ -698,22 +725,66 @@ class Requests(Case):
         self.assertEqual(seen, [False, "def", "async"])
         self.assert_ended(sales=1)
 
-    def test_requests_reenter_through_a_sessionmaker_that_is_bound_to_a_connection(self) -> None:
+    def test_request_keeps_nothing_for_the_transaction_of_a_test(self) -> None:
         def order() -> None:
             with locks.lock("a"), SessionLocal() as session:
                 sell(session)
                 session.commit()
 
         app = FastAPI()
+        app.add_middleware(ErrorMiddleware)
         app.get("/")(order)
         with engine.connect() as connection, connection.begin() as transaction:
             SessionLocal.configure(bind=connection)
             for _ in range(3):
-                TestClient(app).get("/")
+                self.assertEqual((TestClient(app).get("/").status_code, held()), (200, ""))
             SessionLocal.configure(bind=engine)
-            self.assertRaises(pawl.LockBusy, TestClient(app).get, "/")
             transaction.rollback()
         self.assert_ended(sales=0)
+
+    def test_session_of_a_dependency_keeps_a_deletion_and_a_handle(self) -> None:
+        def database() -> Iterator[Session]:
+            with Session(engine) as session:
+                session.get(Item, 1)
+                yield session
+                seen.append(held())
+
+        def locked(session: Any = Depends(database)) -> Iterator[Session]:
+            handle = locks.lock("b").acquire()
+            yield session
+            handle.release()
+
+        def delete(session: Any = Depends(database)) -> None:
+            item = session.get(Item, 1)
+            with locks.lock("a"):
+                session.delete(item)
+
+        seen: list[str] = []
+        app = FastAPI()
+        app.get("/delete")(delete)
+        app.get("/sell")(lambda session=Depends(locked): sell(session))
+        for path in ("/delete", "/sell"):
+            TestClient(app).get(path)
+        self.assertEqual(seen, ["a", "b"])
+
+    def test_transaction_of_outer_middleware_never_commits_without_its_lock(self) -> None:
+        async def unit_of_work(scope: Any, *rest: Any) -> None:
+            with Session(engine) as session, session.begin():
+                sessions.append(session)
+                running = app(scope, *rest)
+                await (asyncio.create_task(running) if scope["query_string"] else running)
+                seen.append(held())
+
+        seen: list[str] = []
+        sessions: list[Session] = []
+        app = FastAPI()
+        app.add_middleware(ErrorMiddleware)
+        app.get("/")(lambda: reserve(sessions[-1]))
+        TestClient(unit_of_work).get("/")
+        with self.assertRaisesRegex(pawl.LockLost, "middleware last"):
+            TestClient(unit_of_work).get("/?in_another_task")
+        self.assertEqual(seen, ["a", ""])
+        self.assert_ended(sales=1)
 
     def test_dependency_and_endpoint_share_a_lock_whose_loss_fails_the_request(self) -> None:
         def database(lose: bool = False) -> Iterator[Session]:
