@@ -20,7 +20,15 @@ internal sealed class EarlyReleaseAnalyzer : DiagnosticAnalyzer
         "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true,
         customTags: WellKnownDiagnosticTags.CompilationEnd);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
+    // Only a warning, because the caller may hold the lock too, or may have begun the transaction through EF Core.
+    private static readonly DiagnosticDescriptor ReceivedRule = new("PAWL012", Rule.Title,
+        "This lock is released before the caller commits '{0}', so the next holder can read old data. Acquire the lock in "
+        + "the caller, around the whole transaction. If the lock does not protect the transaction's data, set "
+        + "'OutlastTransaction = false' in its LockRequest.",
+        Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true,
+        customTags: WellKnownDiagnosticTags.CompilationEnd);
+
+    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule, ReceivedRule];
 
     public override void Initialize(AnalysisContext context)
     {
@@ -49,7 +57,8 @@ internal sealed class EarlyReleaseAnalyzer : DiagnosticAnalyzer
                     endpoints.Select(each => LockedEndpoint.Of(each.Step, each.Member, sources)).OfType<LockedEndpoint>());
                 // Several commits can follow one release. Sort them, so that each build names the same one.
                 var problems = commits.OrderBy(commit => commit.Syntax.SyntaxTree.FilePath, StringComparer.Ordinal)
-                    .ThenBy(commit => commit.Syntax.SpanStart).SelectMany(commit => Check(commit, sources, holders));
+                    .ThenBy(commit => commit.Syntax.SpanStart).SelectMany(commit => Check(commit, sources, holders))
+                    .Concat(acquires.SelectMany(acquire => CheckReceived(acquire, sources, holders)));
                 foreach (var acquire in problems.GroupBy(problem => problem.Location))
                     end.ReportDiagnostic(acquire.First());
             });
@@ -70,6 +79,18 @@ internal sealed class EarlyReleaseAnalyzer : DiagnosticAnalyzer
                    && new EarlyReleaseSearch(acquire, begin, commit, body).Finds() && !holders.StillHold(acquire, commit)
                select Diagnostic.Create(Rule, acquire.Syntax.GetLocation(), name, PlaceOf(commit),
                    begin is null ? $"{name}(...);" : $"{begin.TargetMethod.Name}(); ...; {name}();");
+    }
+
+    /// <summary>Finds a lock that ends in a method which uses, and does not commit, a transaction that it has received.</summary>
+    private static IEnumerable<Diagnostic> CheckReceived(IInvocationOperation acquire, ValueSources sources, OuterHolders holders)
+    {
+        if (acquire.LockRequest() is not { } request || !new LockNames(sources).ProtectsTransaction(request)
+            || (acquire.LockedWork() is null && new HeldCode(acquire).Releases.Count == 0)
+            || acquire.WholeMember().OfType<IInvocationOperation>().Any(call => call.IsCommit() || call.IsFencing()))
+            return [];
+        return from use in holders.HeldBy(acquire).OfType<IParameterReferenceOperation>()
+               where use.Parameter.Type.IsAdoTransaction() && !holders.StillHold(acquire, acquire)
+               select Diagnostic.Create(ReceivedRule, acquire.Syntax.GetLocation(), use.Parameter.Name);
     }
 
     private static string PlaceOf(IOperation call)

@@ -40,7 +40,7 @@ internal sealed class OuterHolders(
     }
 
     /// <summary>Returns the code that may run under the lock of an acquire, including the code that is in doubt.</summary>
-    private IEnumerable<IOperation> HeldBy(IInvocationOperation acquire)
+    public IEnumerable<IOperation> HeldBy(IInvocationOperation acquire)
     {
         var work = acquire.LockedWork() is { } value ? names.Resolve(value, null).Value.DescendantsAndSelf() : [];
         if (acquire.LockedWork() is not null && ScopedRequest(acquire) is null)

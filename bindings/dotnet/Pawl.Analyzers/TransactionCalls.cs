@@ -12,7 +12,7 @@ internal static class TransactionCalls
     public static bool IsBegin(this IInvocationOperation call) => call.TargetMethod.Name switch
     {
         "BeginTransaction" or "BeginTransactionAsync" =>
-            IsAdoTransaction(call.TargetMethod.ReturnType.AwaitedType()) || call.StartsEfTransaction(),
+            call.TargetMethod.ReturnType.AwaitedType().IsAdoTransaction() || call.StartsEfTransaction(),
         "BeginTran" or "BeginTranAsync" => IsOf(call, "SqlSugar"),
         "UseTran" => IsOf(call, "SqlSugar") && call.Arguments.IsEmpty,
         "CreateContext" => IsOf(call, "SqlSugar") && !call.Arguments.Any(isTran => isTran.Value.ConstantValue.Value is false),
@@ -67,6 +67,9 @@ internal static class TransactionCalls
         };
     }
 
+    public static bool IsAdoTransaction(this ITypeSymbol type) =>
+        type.AllInterfaces.Prepend(type).Any(each => each.Name == "IDbTransaction" && each.IsIn("System.Data"));
+
     private static string? KeyOf(IOperation? value) => value?.WithoutConversions() switch
     {
         IConditionalAccessInstanceOperation => KeyOf(value.Ancestors().OfType<IConditionalAccessOperation>()
@@ -78,9 +81,6 @@ internal static class TransactionCalls
     };
 
     private static string KeyOf(ILocalSymbol local) => $"{local.Locations[0]}";
-
-    private static bool IsAdoTransaction(ITypeSymbol type) =>
-        type.AllInterfaces.Prepend(type).Any(each => each.Name == "IDbTransaction" && each.IsIn("System.Data"));
 
     // Each library has several assemblies, and FreeSql declares its main types outside any namespace.
     private static bool IsOf(IInvocationOperation call, string library) =>

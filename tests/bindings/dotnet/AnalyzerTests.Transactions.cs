@@ -163,6 +163,21 @@ public sealed partial class AnalyzerTests
         Assert.Contains("OutlastTransaction = false", message);
     }
 
+    [Theory]
+    [InlineData("await using var h = await locks.AcquireAsync(name); db.Execute(name, transaction: given);", true)]
+    [InlineData("await locks.RunAsync(name, ct => given.Connection.ExecuteAsync(name));", true)]
+    [InlineData("using (locks.Acquire(name)) Write(); db.Execute(name, transaction: given);", false)]
+    [InlineData("using var h = locks.Acquire(name); db.Execute(name, transaction: given); given.Commit();", false)]
+    [InlineData("using var h = locks.Acquire(name); h.AssertHeld(given);", false)]
+    [InlineData("using var h = locks.Acquire(Cache); db.Execute(name, transaction: given);", false)]
+    [InlineData("Keep(locks.Acquire(name)); db.Execute(name, transaction: given);", false)]
+    [InlineData("await scoped.RunAndHoldAsync(name, ct => db.ExecuteAsync(name, transaction: given));", false)]
+    [InlineData("using var h = locks.Acquire(\"k\"); db.Execute(name, transaction: given); }"
+        + " async Task Buy() { await using var h = await locks.AcquireAsync(\"k\"); await Take(null);", false)]
+    public async Task ALockThatEndsInsideAReceivedTransactionIsAWarning(string code, bool warns) =>
+        Assert.Equal(warns ? [("PAWL012", DiagnosticSeverity.Warning)] : [],
+            (await AnalyzeSaleAsync($"}} async Task Take(DbTransaction given) {{ {code}")).Select(problem => (problem.Id, problem.Severity)));
+
     private static async Task AssertReleasedEarlyAsync(string code) => Assert.Equal([("PAWL012", DiagnosticSeverity.Error)],
         (await AnalyzeSaleAsync(code)).Select(problem => (problem.Id, problem.Severity)));
 
