@@ -169,7 +169,7 @@ internal sealed class OccurrenceRunner(JobServices services, Schedule schedule, 
             await using var scope = services.Root.CreateAsyncScope();
             services.Find<IScopedLocks>(scope.ServiceProvider)?.BindToScope();
             var job = (IScheduledJob)scope.ServiceProvider.GetRequiredService(schedule.JobType);
-            await job.RunAsync(new(occurrence.Due, handle), stop.Token);
+            await services.Locks.RunInScopeAsync(() => job.RunAsync(new(occurrence.Due, handle), stop.Token));
         }
         catch (OperationCanceledException) when (handle.LostToken.IsCancellationRequested)
         {

@@ -66,8 +66,11 @@ public sealed class Fence
         }
         this.handle = handle;
         this.resource = resource ?? handle.Name;
-        owner = handle.Owner.ToString();
-        token = request?.Names.Contains(this.resource) == true ? handle.GetFencingToken(this.resource) : handle.FencingToken;
+        (owner, token) = (handle.Owner.ToString(), handle.FencingToken);
+        if (request?.Names.Contains(this.resource) == true)
+            token = handle.GetFencingToken(this.resource);
+        if (request?.Names.Count > 1)
+            owner = unwrapped!.OwnerOf(request.Names.Contains(this.resource) ? this.resource : handle.Name);
     }
 
     /// <summary>

@@ -28,7 +28,8 @@ public interface IScopedLocks
 
     /// <summary>
     /// Allows this dependency-injection scope to hold locks, which are released when it is disposed. By calling it, you
-    /// declare that the scope serves one job or message, and is disposed only after the commit.
+    /// declare that the scope serves one job or message, and is disposed only after the commit. The calling method also
+    /// becomes a scope for transactions, as with <c>RunInScopeAsync</c>.
     /// </summary>
     /// <remarks>
     /// Call it in the code that creates the scope or commits its work. Never call it in a shared service, which cannot

@@ -108,12 +108,36 @@ public static class LockProviderExtensions
         CancellationToken cancellationToken = default) =>
         locks.TryRunAsync(request, IgnoringHandle(work), timeout, cancellationToken);
 
+    /// <summary>Runs work as a scope, like an HTTP request or a scheduled run. It acquires no lock.</summary>
+    /// <remarks>
+    /// Use it around each message, job or test that begins an EF Core transaction. That transaction then keeps the locks
+    /// that it may depend on, and all code that the work awaits can acquire them again.
+    /// </remarks>
+    public static Task<T> RunInScopeAsync<T>(this ILockProvider locks, Func<Task<T>> work)
+    {
+        ArgumentNullException.ThrowIfNull(locks);
+        ArgumentNullException.ThrowIfNull(work);
+        return WorkScope.RunAsync(work);
+    }
+
+    /// <inheritdoc cref="RunInScopeAsync{T}(ILockProvider, Func{Task{T}})"/>
+    public static Task RunInScopeAsync(this ILockProvider locks, Func<Task> work)
+    {
+        ArgumentNullException.ThrowIfNull(work);
+        return locks.RunInScopeAsync(async () =>
+        {
+            await work().ConfigureAwait(false);
+            return true;
+        });
+    }
+
     private static async Task<T> RunAndReleaseAsync<T>(ILockHandle handle, LockRequest request,
         Func<ILockHandle, CancellationToken, Task<T>> work, CancellationToken cancellationToken)
     {
         // Find pawl's own handle now, for the reason of a loss. A decorator's wrapper cannot be unwrapped after the
         // release.
         var unwrapped = LockHandle.Of(handle) ?? handle;
+        (unwrapped as LockHandle)?.MayBeReturned = false;
         T result;
         try
         {

@@ -65,7 +65,7 @@ public sealed record LockRequest
     public bool Reentrant { get; init; } = true;
 
     /// <summary>
-    /// Whether an exclusive lock stays held until the surrounding <c>TransactionScope</c> or EF Core transaction has
+    /// Whether an exclusive lock stays held until a <c>TransactionScope</c> or EF Core transaction that depends on it has
     /// ended, and whether its loss stops that commit. Default: true. Set it to false if the lock does not protect the
     /// transaction's data, as for a cache.
     /// </summary>

@@ -153,14 +153,16 @@ public sealed class AmbientTransactionTests : IDisposable
     }
 
     [Fact]
-    public async Task NamesThatAreKeptWithDifferentOwnersAreRefusedTogether()
+    public async Task NamesThatAreKeptWithDifferentOwnersAreAcquiredTogether()
     {
-        using var scope = Scope();
-        await locks.RunAsync("a", _ => PassAsync("b"));
-        Assert.Contains("different owners", (await Assert.ThrowsAsync<LockUsageException>(() => PassAsync(new("a", "b")))).Message);
-        var busy = await Assert.ThrowsAsync<LockBusyException>(() =>
-            locks.RunAsync("a", _ => locks.RunAsync(new("a", "b"), _ => Task.CompletedTask, TimeSpan.FromSeconds(0.2))));
-        Assert.Contains("together from the start", busy.Message);
+        using (var scope = Scope())
+        {
+            await locks.RunAsync("a", _ => PassAsync("b"));
+            await PassAsync(new("a", "b"));
+            await locks.RunAsync("a", _ => locks.RunAsync(new("a", "b"), _ => locks.RunAsync(new("b", "c"), _ => PassAsync("a"))));
+            scope.Complete();
+        }
+        Assert.Empty(await locks.ListAsync());
     }
 
     [Fact]
@@ -168,9 +170,10 @@ public sealed class AmbientTransactionTests : IDisposable
     {
         await using var holder = await locks.AcquireAsync("k");
         using var scope = Scope();
-        await PassAsync("k");
+        for (var i = 0; i < 3; i++)
+            await PassAsync("k");
         Assert.False(await locks.CanEnter("k"));
-        Assert.Equal(1, holder.HoldCount);
+        Assert.Equal(2, holder.HoldCount);
     }
 
     [Fact]
@@ -309,6 +312,15 @@ public sealed class AmbientTransactionTests : IDisposable
         await Assert.ThrowsAsync<LockLostException>(() => PassAsync("k"));
         AssertRollsBack(scope);
         Assert.False(IsHeld());
+    }
+
+    [Fact]
+    public async Task AKeptLockThatItsProviderHasBrokenIsNotEntered()
+    {
+        using var scope = Scope();
+        await PassAsync("k");
+        await locks.ForceReleaseAsync("k", new() { Immediately = true });
+        await Assert.ThrowsAsync<LockLostException>(() => locks.AcquireAsync("k").AsTask());
     }
 
     [Fact]

@@ -14,7 +14,7 @@ public sealed partial class EfTransactionScenarios
 {
     private static readonly string MySqlAddress = Environment.GetEnvironmentVariable("MYSQL")!;
 
-    public static MatrixTheoryData<string, string> RawForms => new(["Npgsql", "MySqlConnector"], ["awaited", "blocking", "returned handle", "audit"]);
+    public static MatrixTheoryData<string, string> RawForms => new(["Npgsql", "MySqlConnector", "SQLite"], ["awaited", "blocking", "returned handle", "audit"]);
 
     // There is no MySQL provider for this version of EF Core, but the one for SQLite begins a transaction on any connection.
     private static DbContext ContextOn(string driver, string? address = null) => new(driver switch
@@ -43,7 +43,7 @@ public sealed partial class EfTransactionScenarios
     [Theory(Explicit = true), MemberData(nameof(RawForms))]
     public async Task ALockIsKeptIfAUnitOfWorkHidesTheTransaction(string driver, string form)
     {
-        await CrowdAsync(async () =>
+        await CrowdAsync(() => locks.RunInScopeAsync(async () =>
         {
             await using var work = new UnitOfWork(ContextOn(driver));
             await work.BeginAsync();
@@ -62,7 +62,7 @@ public sealed partial class EfTransactionScenarios
             }
             Assert.False(await others.CanEnter("k"));
             await work.CommitAsync();
-        });
+        }));
         Assert.False(IsHeld);
     }
 
@@ -84,6 +84,22 @@ public sealed partial class EfTransactionScenarios
         await using (await locks.AcquireAsync("k"))
             await command.ExecuteScalarAsync();
         Assert.False(IsHeld);
+    }
+
+    [Theory(Explicit = true), InlineData("Npgsql"), InlineData("MySqlConnector")]
+    public async Task EachTransactionThatEfCoreIsGivenEndsTheOneBefore(string driver)
+    {
+        await using var work = new UnitOfWork(ContextOn(driver));
+        await work.Context.Database.OpenConnectionAsync();
+        for (var i = 0; i < 3; i++)
+        {
+            await using var own = await work.Context.Database.GetDbConnection().BeginTransactionAsync();
+            await using var given = await work.Context.Database.UseTransactionAsync(own);
+            await Eventually(() => !IsHeld);
+            await locks.RunAsync("k", _ => work.CreateCommand().ExecuteScalarAsync(CancellationToken.None));
+            Assert.True(IsHeld);
+            await own.CommitAsync();
+        }
     }
 
     [Theory(Explicit = true), InlineData("Npgsql"), InlineData("MySqlConnector")]
@@ -196,19 +212,19 @@ public sealed partial class EfTransactionScenarios
         }
     }
 
-    // SQL Server has no free package, so this writes SqlClient's event for a command of SQLite.
+    // SQL Server has no free package, so this writes SqlClient's event for a command that never runs.
     [Fact(Explicit = true)]
     public async Task ALockIsKeptAfterTheEventOfSqlClient()
     {
         const string Before = "Microsoft.Data.SqlClient.WriteCommandBefore";
         using var events = new DiagnosticListener("SqlClientDiagnosticListener");
-        await using var work = new UnitOfWork(ContextOn("SQLite"));
+        await using var work = new UnitOfWork(ContextOn("Npgsql"));
         await work.BeginAsync();
         Assert.False(events.IsEnabled(Before));
         await using (await locks.AcquireAsync("k"))
         {
             Assert.True(events.IsEnabled(Before));
-            events.Write(Before, new Dictionary<string, object> { ["Operation"] = "ExecuteScalar", ["Command"] = work.CreateCommand() });
+            events.Write(Before, new { Operation = "ExecuteScalar", Command = work.CreateCommand() });
         }
         Assert.True(IsHeld);
         await work.CommitAsync();

@@ -1,20 +1,15 @@
-using System.Data;
-using System.Diagnostics;
+using System.Transactions;
 using Microsoft.EntityFrameworkCore;
+using Microsoft.EntityFrameworkCore.Diagnostics;
 using Microsoft.EntityFrameworkCore.Storage;
+using Microsoft.Extensions.DependencyInjection;
+using Microsoft.Extensions.Hosting;
 using Npgsql;
 
-// Which code belongs to a transaction where no statement of EF Core and no chain of awaits shows it.
+// Which transaction is the caller's, and which code may enter its locks.
 public sealed partial class EfTransactionScenarios
 {
     public static MatrixTheoryData<string, string> WorkItems => new(["Result", "blocking", "Dispose"], ["Thread", "queue", "Timer", "Result"]);
-
-    /// <summary>Sells outside the caller's async flow. So pawl sees no statement, as with a driver that it does not know.</summary>
-    private static void SellRaw(Shop shop)
-    {
-        using var _ = ExecutionContext.SuppressFlow();
-        Task.Factory.StartNew(() => SellThroughAdoNet(shop), CancellationToken.None, TaskCreationOptions.LongRunning, TaskScheduler.Default).Wait();
-    }
 
     private static void SellThroughAdoNet(Shop shop)
     {
@@ -26,146 +21,259 @@ public sealed partial class EfTransactionScenarios
         command.ExecuteNonQuery();
     }
 
-    // A begin that has to connect can end on another thread before its caller awaits it. Its trail is then lost.
-    private static async Task<Shop> OpenAsync()
+    private Task ScopeAsync(string kind, Func<Task> work) => kind switch
     {
-        var shop = new Shop(Options);
-        await shop.Database.OpenConnectionAsync();
-        return shop;
+        "RunInScopeAsync" => locks.RunInScopeAsync(work),
+        "BindToScope" => BindAsync(work),
+        "leader" => LeadAsync(work),
+        _ => RequestAsync(work),
+    };
+
+    private async Task BindAsync(Func<Task> work)
+    {
+        await using var scope = services.CreateAsyncScope();
+        scope.ServiceProvider.GetRequiredService<IScopedLocks>().BindToScope();
+        await work();
     }
 
-    private async Task ReserveRawAsync(Shop shop)
+    private static async Task LeadAsync(Func<Task> work)
     {
-        await using var handle = await locks.AcquireAsync("k");
-        SellRaw(shop);
+        var leading = new TaskCompletionSource<Task>(TaskCreationOptions.RunContinuationsAsynchronously);
+        var builder = Host.CreateEmptyApplicationBuilder(new());
+        builder.Services.AddPawl(NewMemoryUrl()).AddSingleton(work).AddSingleton(leading).AddLeaderService<Leader>("leader");
+        using var host = builder.Build();
+        await host.StartAsync();
+        await await leading.Task;
+        await host.StopAsync();
     }
 
-    [Theory(Explicit = true)]
-    [InlineData("plain"), InlineData("isolation level"), InlineData("helper"), InlineData("blocking begin")]
-    [InlineData("RunAsync"), InlineData("Task.Run"), InlineData("using")]
-    public async Task ALockIsKeptIfOnlyAdoNetUsesTheTransaction(string form)
-    {
-        await CrowdAsync(async () =>
-        {
-            await using var shop = await OpenAsync();
-            await using var transaction = form switch
-            {
-                "isolation level" => await shop.Database.BeginTransactionAsync(IsolationLevel.ReadCommitted),
-                "helper" => await BeginAsync(shop),
-                "blocking begin" => shop.Database.BeginTransaction(),
-                _ => await shop.Database.BeginTransactionAsync(),
-            };
-            for (var i = 0; i < 2; i++)
-            {
-                await (form switch
-                {
-                    "RunAsync" => locks.RunAsync("k", _ => Task.Run(() => SellRaw(shop), CancellationToken.None)),
-                    "Task.Run" => Task.Run(() => ReserveRawAsync(shop)),
-                    "using" => SellThroughAsync(shop),
-                    _ => ReserveRawAsync(shop),
-                });
-            }
-            await transaction.CommitAsync();
-        });
-        Assert.Equal((Stock, false), (Sold, IsHeld));
-
-        static async Task<IDbContextTransaction> BeginAsync(Shop shop) => await shop.Database.BeginTransactionAsync();
-
-        async Task SellThroughAsync(Shop shop)
-        {
-            using var handle = await locks.AcquireAsync("k");
-            SellRaw(shop);
-        }
-    }
-
-    [Theory(Explicit = true)]
-    [InlineData("await using"), InlineData("using"), InlineData("blocking"), InlineData("isolation level")]
-    public async Task ALockIsKeptIfOnlyTheContextHasTheTransaction(string form)
+    private static async Task RequestAsync(Func<Task> work, int count = 1)
     {
         await using var app = await WebApp.StartAsync();
-        app.Work.Run = (_, _) => BuyAsync();
-        await CrowdAsync(async () => Assert.Equal(200, (await app.PostAsync("/mvc/unlocked")).Status));
-        Assert.Equal((Stock, false), (Sold, IsHeld));
-
-        async Task BuyAsync()
+        var running = Task.CompletedTask;
+        app.Work.Run = (_, _) => running = work();
+        for (var i = 0; i < count; i++)
         {
-            await using var shop = await OpenAsync();
-            await (form == "isolation level" ? shop.Database.BeginTransactionAsync(IsolationLevel.ReadCommitted) : shop.Database.BeginTransactionAsync());
-            if (form == "blocking")
-            {
-                using (locks.Acquire("k"))
-                    SellRaw(shop);
-            }
-            else if (form == "using")
-            {
-                using (await locks.AcquireAsync("k"))
-                    SellRaw(shop);
-            }
-            else
-            {
-                await using var handle = await locks.AcquireAsync("k");
-                SellRaw(shop);
-            }
+            await app.PostAsync("/mvc/unlocked");
+            await running;
+        }
+    }
+
+    [Theory(Explicit = true), InlineData("RunInScopeAsync"), InlineData("BindToScope"), InlineData("leader"), InlineData("request")]
+    public Task EachKindOfScopeKeepsAndEntersForItsOwnWorkOnly(string kind) => ScopeAsync(kind, async () =>
+    {
+        var background = Task.CompletedTask;
+        await OutsideScopeAsync(async shop =>
+        {
+            await locks.RunAsync("k", _ => db.Items.CountAsync(CancellationToken.None));
             Assert.True(IsHeld);
-            await shop.Database.CommitTransactionAsync();
-        }
-    }
+            await locks.RunAsync("k", _ => db.Items.CountAsync(CancellationToken.None));
+            Reserve(shop);
+            await Task.Yield();
+            await ReserveAsync(shop);
+            await locks.RunAsync("k", _ => Task.Delay(Short, CancellationToken.None).ContinueWith(_ => SellAsync(shop), TaskScheduler.Default).Unwrap());
+            background = Task.Run(() => ReserveAsync(db));
+            await AssertWaitsAsync(background);
+        });
+        await background;
+        Assert.Equal((Stock - 4, false), ((await db.Items.SingleAsync()).Stock, IsHeld));
+    });
 
     [Fact(Explicit = true)]
-    public async Task ALockIsKeptIfALambdaHasCapturedTheTransaction()
+    public Task AParallelJobOfTheScopeWaitsForTheCommit() => locks.RunInScopeAsync(async () =>
     {
-        await using var transaction = await db.Database.BeginTransactionAsync();
-        Func<Task> commit = () => transaction.CommitAsync();
-        await ReserveRawAsync(db);
-        Assert.True(IsHeld);
-        await commit();
-        Assert.False(IsHeld);
-    }
-
-    [Fact(Explicit = true)]
-    public async Task ALockIsKeptIfItsHolderIsFasterThanItsCaller()
-    {
-        await using var transaction = await db.Database.BeginTransactionAsync();
-        // With runtime async, the task of this method, which nobody awaits, has the same type as the task of the sale.
-        var unawaited = SellUnderAnotherNameAsync();
-        await Eventually(() => unawaited.IsCompleted);
-        var clock = Stopwatch.StartNew();
-        var sale = SellLaterAsync();
-        SpinWait.SpinUntil(() => sale.IsCompleted, Short / 2);
-        await sale;
-        Assert.True(IsHeld || clock.Elapsed > Short); // the disposal waits only a little longer than that for its callers
-
-        async Task SellUnderAnotherNameAsync()
+        TaskCompletionSource awaited = new(TaskCreationOptions.RunContinuationsAsynchronously), kept = new(TaskCreationOptions.RunContinuationsAsynchronously);
+        var second = SellLaterAsync();
+        var first = OutsideScopeAsync(async shop =>
         {
-            await Task.Delay(1).ConfigureAwait(false);
-            await using var handle = await locks.AcquireAsync("other");
-            SellRaw(db);
-        }
+            var selling = locks.RunAsync("k", async _ =>
+            {
+                await awaited.Task;
+                await SellAsync(shop);
+            });
+            _ = Task.Delay(Short).ContinueWith(_ => awaited.SetResult(), TaskScheduler.Default);
+            await selling;
+            kept.SetResult();
+            await AssertWaitsAsync(second);
+        });
+        await Task.WhenAll(first, second);
+        Assert.Equal(Stock - 2, (await db.Items.SingleAsync()).Stock);
 
         async Task SellLaterAsync()
         {
-            await Task.Delay(1).ConfigureAwait(false);
-            await using var handle = await locks.AcquireAsync("k");
-            SellRaw(db);
+            await kept.Task;
+            await ReserveAsync(db);
         }
+    });
+
+    [Fact(Explicit = true)]
+    public Task OutsideAScopeOnlyTheAcquiringMethodEnters() => OutsideScopeAsync(async shop =>
+    {
+        await locks.RunAsync("helper", _ => SellAsync(shop));
+        var busy = await Assert.ThrowsAsync<LockBusyException>(() => locks.AcquireAsync("helper", Short).AsTask());
+        Assert.Contains("locks.RunInScopeAsync(", busy.Message);
+        foreach (var request in new LockRequest[] { "k", "k", new("k") { Reentrant = false }, "helper" })
+        {
+            await using (await locks.AcquireAsync(request))
+                await SellAsync(shop);
+        }
+        Assert.True(await locks.CanEnter("k"));
+    });
+
+    [Fact(Explicit = true)]
+    public Task ALockUnderWhichNothingRanEndsWithItsBlock() => InTransactionAsync(async shop =>
+    {
+        await SellAsync(shop);
+        await locks.RunAsync("k", stop => Task.Delay(1, stop));
+        Assert.False(IsHeld);
+        await locks.RunAsync("k", _ => Task.FromResult(shop.Sales.Add(new()).State));
+        Assert.True(IsHeld);
+    });
+
+    [Fact(Explicit = true)]
+    public async Task AQueryBeforeTheBeginKeepsTheLockOfItsBlock()
+    {
+        await using (await locks.AcquireAsync("k"))
+        {
+            await db.Items.CountAsync();
+            await db.Database.BeginTransactionAsync();
+        }
+        Assert.True(IsHeld);
+        await db.Database.CommitTransactionAsync();
+        Assert.False(IsHeld);
+    }
+
+    [Theory(Explicit = true), InlineData("Npgsql"), InlineData("SQLite")]
+    public async Task ALockThatATransactionOutsideAnyScopeMayNeedIsReportedOnce(string driver)
+    {
+        await using var work = new UnitOfWork(ContextOn(driver));
+        await work.BeginAsync();
+        for (var i = 0; i < 2; i++)
+            await locks.RunAsync("k", _ => driver == "SQLite" ? work.CreateCommand().ExecuteScalarAsync(CancellationToken.None) : (Task)db.Items.CountAsync(CancellationToken.None));
+        await Eventually(() => log.Named("TransactionUnknown").Any());
+        await Task.Delay(Short);
+        Assert.Contains("locks.RunInScopeAsync(", Assert.Single(log.Entries).Text);
+    }
+
+    [Theory(Explicit = true), InlineData(true), InlineData(false)]
+    public async Task RequestsDoNotKeepLocksForTheTransactionOfATest(bool isOfAdoNet)
+    {
+        await db.Database.OpenConnectionAsync();
+        var connection = db.Database.GetDbConnection();
+        await using var transaction = isOfAdoNet ? await connection.BeginTransactionAsync() : (await db.Database.BeginTransactionAsync()).GetDbTransaction();
+        await RequestAsync(count: 3, work: async () =>
+        {
+            await using var shop = new Shop(new DbContextOptionsBuilder<Shop>().UseNpgsql(connection).Options);
+            await shop.Database.UseTransactionAsync(transaction);
+            await Eventually(() => !IsHeld);
+            await ReserveAsync(shop);
+            Assert.True(IsHeld);
+        });
     }
 
     [Fact(Explicit = true)]
-    public async Task ALockIsKeptIfOnlyAdoNetUsesABlockingTransaction()
+    public async Task ATransactionInWhichEfCoreHasEnlistedKeepsTheLock()
     {
-        await CrowdAsync(() => Task.Run(() =>
+        using var transaction = new CommittableTransaction();
+        await db.Database.OpenConnectionAsync();
+        db.Database.EnlistTransaction(transaction);
+        for (var i = 0; i < 2; i++)
         {
-            using var shop = new Shop(Options);
-            using var transaction = shop.Database.BeginTransaction();
-            for (var i = 0; i < 2; i++)
-            {
-                using (locks.Acquire("k"))
-                    SellRaw(shop);
-            }
-            transaction.Commit();
-        }));
-        Assert.Equal((Stock, false), (Sold, IsHeld));
+            await using (await locks.AcquireAsync("k"))
+                await SellAsync(db);
+        }
+        Assert.True(IsHeld);
+        transaction.Commit();
+        Assert.Equal((2, false), (Sold, IsHeld));
     }
+
+    [Fact(Explicit = true)]
+    public async Task AKnownLossStopsAWriteThatNeedsNoTransaction()
+    {
+        await using var handle = await locks.AcquireAsync("k");
+        await locks.ForceReleaseAsync("k");
+        (await db.Items.SingleAsync()).Stock--;
+        await Assert.ThrowsAsync<LockLostException>(() => db.SaveChangesAsync());
+        await Assert.ThrowsAsync<LockLostException>(() => db.Items.ExecuteUpdateAsync(set => set.SetProperty(item => item.Stock, 0)));
+        await Assert.ThrowsAsync<LockLostException>(() => db.Items.ExecuteDeleteAsync());
+        Assert.Equal(Stock, await db.Items.SumAsync(item => item.Stock));
+    }
+
+    [Fact(Explicit = true)]
+    public async Task ALateDisposalOfAnEarlierTransactionReleasesNothing()
+    {
+        using var resume = new SemaphoreSlim(0);
+        var paused = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
+        var slow = new DbContextOptionsBuilder<Shop>().UseNpgsql(Address).LogTo((id, _) => id == RelationalEventId.TransactionDisposed, _ =>
+        {
+            paused.SetResult();
+            resume.Wait(Long);
+        });
+        NpgsqlConnection.ClearAllPools(); // so that all three transactions get the same connection
+        var earlier = Task.Run(async () =>
+        {
+            await using var shop = new Shop(slow.Options);
+            await using var transaction = await shop.Database.BeginTransactionAsync();
+            await transaction.CommitAsync();
+        });
+        await paused.Task;
+        await InTransactionAsync(SellAsync);
+        await InTransactionAsync(async shop =>
+        {
+            await ReserveAsync(shop);
+            resume.Release();
+            await earlier;
+            Assert.True(IsHeld);
+        });
+    }
+
+    [Fact(Explicit = true)]
+    public async Task AHandleThatALoopHasPassedOnIsNotKeptByALaterJob()
+    {
+        List<(Task Job, TaskCompletionSource End)> jobs = [];
+        foreach (var name in new[] { "k", "later" })
+        {
+            TaskCompletionSource working = new(TaskCreationOptions.RunContinuationsAsynchronously), end = new();
+            var handle = await locks.AcquireAsync(new(name) { Reentrant = false });
+            jobs.Add((Task.Run(async () =>
+            {
+                await using (handle)
+                {
+                    await OutsideScopeAsync(async shop =>
+                    {
+                        await shop.Items.CountAsync();
+                        working.SetResult();
+                        await end.Task;
+                    });
+                }
+            }), end));
+            await working.Task;
+        }
+        jobs[0].End.SetResult();
+        await jobs[0].Job;
+        var isHeld = IsHeld;
+        jobs[1].End.SetResult();
+        await jobs[1].Job;
+        Assert.False(isHeld);
+    }
+
+    [Fact(Explicit = true)]
+    public Task ALockCostsTheSameWhileItsTransactionHoldsAndKeepsMany() => InTransactionAsync(shop =>
+    {
+        var (costs, held) = (new List<long>(), new Stack<ILockHandle>());
+        for (var i = 0; i < 400; i++)
+        {
+            var before = GC.GetAllocatedBytesForCurrentThread();
+            held.Push(locks.Acquire($"held{i}"));
+            using (locks.Acquire($"kept{i}"))
+                shop.Database.ExecuteSqlRaw("SELECT 1");
+            costs.Add(GC.GetAllocatedBytesForCurrentThread() - before);
+        }
+        while (held.TryPop(out var handle))
+            handle.Dispose();
+        Assert.InRange(costs[^50..].Min(), 0, 1.5 * costs[30..80].Min());
+        return Task.CompletedTask;
+    });
 
     [Theory(Explicit = true), InlineData(true), InlineData(false)]
     public async Task ALockWithoutStatementsIsNotKeptByTheTransactionOfAnotherFlow(bool blocking)
@@ -221,7 +329,7 @@ public sealed partial class EfTransactionScenarios
         async Task HoldOpenAsync()
         {
             await using var transaction = await (hasIsolationLevel
-                ? db.Database.BeginTransactionAsync(IsolationLevel.ReadCommitted) : db.Database.BeginTransactionAsync());
+                ? db.Database.BeginTransactionAsync(System.Data.IsolationLevel.ReadCommitted) : db.Database.BeginTransactionAsync());
             await gate.Task;
         }
     }
@@ -263,8 +371,7 @@ public sealed partial class EfTransactionScenarios
                 new Thread(ReadStock).Start();
             else
                 ThreadPool.QueueUserWorkItem(ReadStock);
-            await Eventually(() => stock.Task.IsCompleted || others.InspectAsync("k").Result is { WaiterCount: 1 });
-            await Task.Delay(Short); // lets a wrong interruption of the wait happen
+            await AssertWaitsAsync(stock.Task);
         });
         Assert.Equal(Stock - 1, await stock.Task);
         timer?.Dispose();
@@ -275,6 +382,16 @@ public sealed partial class EfTransactionScenarios
             using var outside = NpgsqlDataSource.Create(Address);
             using var command = outside.CreateCommand("""SELECT "Stock" FROM "Items" """);
             stock.SetResult(command.ExecuteScalar());
+        }
+    }
+
+    private sealed class Leader(Func<Task> work, TaskCompletionSource<Task> leading) : BackgroundService
+    {
+        protected override async Task ExecuteAsync(CancellationToken stoppingToken)
+        {
+            var running = work();
+            leading.SetResult(running);
+            await running;
         }
     }
 }

@@ -4,6 +4,7 @@ using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Infrastructure;
 using Microsoft.Extensions.DependencyInjection;
 using Microsoft.Extensions.Hosting;
+using Microsoft.Extensions.Logging;
 using Npgsql;
 using Pawl.DistributedLock;
 using Pawl.Scheduling;
@@ -17,13 +18,15 @@ public sealed partial class EfTransactionScenarios : IDisposable
     private static readonly DbContextOptions<Shop> Options = new DbContextOptionsBuilder<Shop>().UseNpgsql(Address).Options;
 
     private readonly Shop db = new(Options);
+    private readonly RecordingLogger log = new();
     private readonly ServiceProvider services;
     private readonly LockProvider locks, others;
 
     public EfTransactionScenarios()
     {
         var url = NewMemoryUrl();
-        services = new ServiceCollection().AddPawl(url, options => options.WaitTimeout = Long).BuildServiceProvider();
+        services = new ServiceCollection().AddLogging(logging => logging.AddProvider(log))
+            .AddPawl(url, options => options.WaitTimeout = Long).BuildServiceProvider();
         (locks, others) = (services.GetRequiredService<LockProvider>(), Connect(url));
         // The trigger makes each commit slow, so that a release before its end sells an item twice.
         db.Database.ExecuteSqlRaw("""
@@ -39,7 +42,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
 
     public static TheoryData<string> Helpers => ["helper", "AsTask", "wrapper", "adapter"];
 
-    public static TheoryData<string> Unchained => ["WhenAll", "Task.Run in parallel", "Result", "blocking", "using", "ForAsync"];
+    public static TheoryData<string> Unchained => ["WhenAll", "Task.Run in parallel", "Result", "blocking", "using", "lent"];
 
     private static int Sold
     {
@@ -73,12 +76,20 @@ public sealed partial class EfTransactionScenarios : IDisposable
     private static Task CrowdAsync(Func<Task> buy) =>
         Parallel.ForAsync(0, 2 * Stock, new ParallelOptions { MaxDegreeOfParallelism = 6 }, async (_, _) => await buy());
 
-    private static async Task InTransactionAsync(Func<Shop, Task> work)
+    private Task InTransactionAsync(Func<Shop, Task> work) => locks.RunInScopeAsync(() => OutsideScopeAsync(work));
+
+    private static async Task OutsideScopeAsync(Func<Shop, Task> work)
     {
         await using var shop = new Shop(Options);
         await using var transaction = await shop.Database.BeginTransactionAsync();
         await work(shop);
         await transaction.CommitAsync();
+    }
+
+    private static async Task AssertWaitsAsync(params Task[] tasks)
+    {
+        await Task.Delay(2 * Short); // lets a wrong entry happen
+        Assert.DoesNotContain(tasks, task => task.IsCompleted);
     }
 
     private Task ReserveAsync(Shop shop) => locks.RunAsync("k", _ => SellAsync(shop));
@@ -105,7 +116,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
         {
             "WhenAll" => Task.WhenAll(ReserveAsync(shop), ReserveAsync(shop), ReserveAsync(shop)),
             "Task.Run in parallel" => Task.WhenAll(Task.Run(() => ReserveAsync(shop)), Task.Run(() => Reserve(shop))),
-            "ForAsync" => Parallel.ForAsync(0, 3, async (_, _) => await ReserveAsync(shop)),
+            "lent" => LendAsync(),
             "blocking" => BlockAsync(),
             "using" => DisposeBlockingAsync(),
             _ => Task.CompletedTask,
@@ -115,6 +126,13 @@ public sealed partial class EfTransactionScenarios : IDisposable
         {
             await Task.Yield();
             Reserve(shop);
+        }
+
+        async Task LendAsync()
+        {
+            await using var handle = await locks.AcquireAsync("k");
+            using (handle.Lend())
+                await Parallel.ForAsync(0, 3, async (_, _) => await ReserveAsync(shop));
         }
 
         async Task DisposeBlockingAsync()
@@ -217,7 +235,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
     }
 
     [Theory(Explicit = true), InlineData(true), InlineData(false)]
-    public async Task AHandleFromAHelperThatAwaitsFirstIsKept(bool beginsFirst)
+    public Task AHandleFromAHelperThatAwaitsFirstIsKept(bool beginsFirst) => locks.RunInScopeAsync(async () =>
     {
         var gate = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
         var buying = BuyAsync();
@@ -236,25 +254,19 @@ public sealed partial class EfTransactionScenarios : IDisposable
                 await db.Database.BeginTransactionAsync();
             await SellAsync(db);
         }
-    }
+    });
 
     [Fact(Explicit = true)]
-    public async Task AHandleIsKeptIfItsHelperIsFasterThanItsCaller()
+    public Task AHandleIsKeptIfItsHelperIsFasterThanItsCaller() => InTransactionAsync(async shop =>
     {
-        var (gate, clock) = (new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously), Stopwatch.StartNew());
-        db.Database.BeginTransaction();
+        var gate = new TaskCompletionSource(TaskCreationOptions.RunContinuationsAsynchronously);
         var locking = LockLaterAsync(gate.Task);
-        clock.Restart();
         gate.SetResult();
-        SpinWait.SpinUntil(() => locking.IsCompleted, Short / 4);
-        TimeSpan delay;
+        Assert.True(SpinWait.SpinUntil(() => locking.IsCompleted, Long));
         await using (await locking)
-        {
-            delay = clock.Elapsed;
-            await SellAsync(db);
-        }
-        Assert.True(IsHeld || delay > Short); // the acquire waits only a little longer than that for its callers
-    }
+            await SellAsync(shop);
+        Assert.True(IsHeld);
+    });
 
     [Theory(Explicit = true), MemberData(nameof(Helpers))]
     public async Task AHandleFromAHelperIsNotKeptByTheTransactionsOfOtherFlows(string helper)
@@ -371,8 +383,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
             await ReserveThroughAsync(form, shop);
             background = [SellLaterAsync(blocking: false), Task.Run(() => SellLaterAsync(blocking: false)), Task.Run(() => SellLaterAsync(blocking: true)),
                 Parallel.ForAsync(0, 1, async (_, _) => await SellLaterAsync(blocking: false))];
-            await others.Queued("k", background.Length);
-            await Task.Delay(Short); // lets a wrong interruption of the waits happen
+            await AssertWaitsAsync(background);
         });
         await Task.WhenAll(background);
         Assert.Equal(Stock - Sold, (await db.Items.SingleAsync()).Stock);
@@ -400,7 +411,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
                 await Task.Yield();
                 await ReserveAsync(db);
             });
-            await Task.WhenAny(others.Queued("k", 1), Eventually(() => background.IsCompleted));
+            await AssertWaitsAsync(background);
         });
         await background;
         Assert.Equal(Stock - 2, (await db.Items.SingleAsync()).Stock);
@@ -419,8 +430,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
             isAwaited.SetResult();
             await waiting.ConfigureAwait(ConfigureAwaitOptions.SuppressThrowing);
             gate.SetResult();
-            await Task.WhenAny(others.Queued("k", 1), Eventually(() => abandoned.IsCompleted));
-            Assert.False(abandoned.IsCompleted);
+            await AssertWaitsAsync(abandoned);
             await ReserveAsync(shop);
         });
         await selling;
@@ -465,7 +475,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
         Assert.False(IsHeld);
     });
 
-    [Theory(Explicit = true), InlineData("transaction"), InlineData("no transaction"), InlineData("WaitAsync")]
+    [Theory(Explicit = true), InlineData("no transaction"), InlineData("WaitAsync"), InlineData("adapter")]
     public async Task ASecondContextCannotQueryUnderAKeptLock(string form)
     {
         await InTransactionAsync(async shop =>
@@ -473,7 +483,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
             await ReserveAsync(shop);
             await Assert.ThrowsAsync<LockUsageException>(() => form switch
             {
-                "transaction" => InTransactionAsync(other => locks.RunAsync("k", _ => other.Sales.AnyAsync(CancellationToken.None))),
+                "adapter" => LockAsync(services, form, () => db.Sales.AnyAsync()),
                 "no transaction" => locks.RunAsync("k", _ => db.Sales.AnyAsync(CancellationToken.None)),
                 _ => locks.RunAsync("k", _ => db.Sales.AnyAsync(CancellationToken.None)).WaitAsync(Long),
             });
@@ -518,7 +528,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
     public async Task ParallelRequestsSellExactlyTheStock()
     {
         await using var app = await WebApp.StartAsync();
-        app.Work.Middleware = (http, next) => InTransactionAsync(shop =>
+        app.Work.Middleware = (http, next) => OutsideScopeAsync(shop =>
         {
             http.Items["shop"] = shop;
             return next();
@@ -539,7 +549,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
         var wasKept = new TaskCompletionSource<bool>(TaskCreationOptions.RunContinuationsAsynchronously);
         var builder = Host.CreateEmptyApplicationBuilder(new());
         builder.Services.AddPawl(NewMemoryUrl()).AddScheduledJob<Job>("job", "* * * * * *");
-        builder.Services.AddSingleton(new Job(() => InTransactionAsync(async shop =>
+        builder.Services.AddSingleton(new Job(() => OutsideScopeAsync(async shop =>
         {
             await ReserveAsync(shop);
             await ReserveAsync(shop);
@@ -594,7 +604,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
     }
 
     [Fact(Explicit = true)]
-    public async Task ATransactionThatBeginsUnderTheLockKeepsIt()
+    public Task ATransactionThatBeginsUnderTheLockKeepsIt() => locks.RunInScopeAsync(async () =>
     {
         await locks.RunAsync("k", async _ =>
         {
@@ -605,7 +615,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
         Assert.True(IsHeld);
         await db.Database.CommitTransactionAsync();
         Assert.False(IsHeld);
-    }
+    });
 
     [Fact(Explicit = true)]
     public Task OnlyATransactionThatRunsAStatementUnderTheLockKeepsIt() => InTransactionAsync(async outer =>
@@ -628,17 +638,14 @@ public sealed partial class EfTransactionScenarios : IDisposable
             else
                 await ReserveAsync(shop);
             background = Task.Run(() => InTransactionAsync(ReserveAsync));
-            if (blocking)
-                others.Queued("k", 1).Wait();
-            else
-                await others.Queued("k", 1);
+            await AssertWaitsAsync(background);
         });
         await background;
         Assert.Equal(Stock - 2, (await db.Items.SingleAsync()).Stock);
     }
 
     [Theory(Explicit = true), InlineData(true), InlineData(false)]
-    public async Task ABackgroundTasksTransactionDoesNotKeepTheLockUnderWhichItBegan(bool isReentrant)
+    public async Task ABackgroundTasksTransactionKeepsTheLockUnderWhichItRanAStatement(bool isReentrant)
     {
         TaskCompletionSource sold = new(TaskCreationOptions.RunContinuationsAsynchronously), released = new();
         Task background;
@@ -659,7 +666,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
         var isHeld = IsHeld;
         released.SetResult();
         await background;
-        Assert.False(isHeld);
+        Assert.Equal((true, false), (isHeld, IsHeld));
     }
 
     [Fact(Explicit = true)]
@@ -761,15 +768,6 @@ public sealed partial class EfTransactionScenarios : IDisposable
         Assert.Equal(names.Length, (await others.ListAsync()).Count);
 
         async Task AddAsync(string name) => handles.Enqueue(await locks.AcquireAsync(name));
-    });
-
-    [Fact(Explicit = true)]
-    public Task AnAcquireWithAnUnknownContinuationIsNotDelayed() => InTransactionAsync(async _ =>
-    {
-        var clock = Stopwatch.StartNew();
-        for (var i = 0; i < 20; i++)
-            await (await locks.AcquireAsync($"k{i}").AsTask().ContinueWith(acquire => acquire.Result, TaskScheduler.Default)).DisposeAsync();
-        Assert.InRange(clock.Elapsed.TotalSeconds, 0, 4.9); // an acquire that nobody awaits is delayed by 250 ms
     });
 
     [Fact(Explicit = true)]

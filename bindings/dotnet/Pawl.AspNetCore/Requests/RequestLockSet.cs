@@ -54,6 +54,10 @@ internal sealed class RequestLockSet : LockSet
         Enter();
     }
 
+    public WorkScope Work { get; } = WorkScope.Begin(isRequest: true);
+
+    public override bool HasReportedLoss => !HasUnreportedLoss;
+
     public bool AreHeld => watches.Length > 0;
 
     public bool HasUnreportedLoss => Array.Exists(watches, watch => !watch.IsReported && watch.IsLost);
@@ -315,6 +319,7 @@ internal sealed class RequestLockSet : LockSet
     /// </summary>
     public Task ReleaseAsync()
     {
+        Work.End();
         lock (StateLock)
         {
             watches = [];

@@ -77,4 +77,9 @@ internal static partial class Log
         + " call with WaitAsync or WhenAny, and so can resume while it runs. Put the wait inside 'using (handle.Lend())'."
         + " This is logged only once")]
     public static partial void ReentryNeedsLoan(this ILogger logger, string lockName);
+
+    [LoggerMessage(18, LogLevel.Warning, "Lock {LockName} was released while EF Core transactions were open, and pawl cannot"
+        + " tell whether one of them depends on it. Run each job that has a transaction with 'locks.RunInScopeAsync(async () =>"
+        + " {{ ... }})'. If the lock protects no transaction, set OutlastTransaction = false. This is logged only once")]
+    public static partial void TransactionUnknown(this ILogger logger, string lockName);
 }

@@ -1,115 +1,99 @@
-using System.Diagnostics;
-
 namespace Pawl;
 
-// Lets a lock outlast its handle until the transactions that it protects have ended. See TransactionLocks.
+// Decides which transactions keep a lock when its handle is disposed.
 internal sealed partial class LockHandle
 {
-    // The open transactions in which the lock was acquired, re-entered or disposed. Guarded by lock (pointer).
-    private TransactionLocks[] transactions = [];
+    private static int enteredCount;
 
-    // One until the handle is disposed, and one for each transaction that keeps the lock. The last one releases it.
+    // The ambient transactions in which the lock was acquired or used. Guarded by lock (pointer).
+    private TransactionLocks[] ambient = [];
+
+    // One until the handle is disposed, and one for each transaction that keeps the lock. The last one frees the handle.
     private int references = 1;
 
-    // The holder that this handle has re-entered from a nested call, if any.
-    private LockHandle? outer;
-    private long grantTimestamp;
+    /// <summary>Whether any handle has <see cref="Entered"/> a kept lock.</summary>
+    public static bool HasAnyEntered => enteredCount > 0;
 
-    /// <summary>True if the acquire has started with an existing owner.</summary>
-    public bool HasGivenOwner { get; private set; }
+    public IEnumerable<(LockProvider, string)> Keys => request.NameArray.Select(name => (provider, name));
 
-    public bool IsDisposed => disposed;
+    /// <summary>What the acquiring method has done under the lock. Null if no transaction may keep it.</summary>
+    public LockUse? Use => request.ProtectsTransaction ? field ??= new(this) : null;
 
-    /// <summary>The task that the caller of the acquire awaits. Null until the acquire has returned it.</summary>
-    public Task<ILockHandle?>? Acquiring { get; set; }
+    /// <summary>False if pawl itself disposes the handle, in the method that has acquired it.</summary>
+    public bool MayBeReturned { get; set; } = true;
 
-    /// <summary>Null unless a transaction of EF Core may keep the lock.</summary>
-    public HandleTrail? Trail { get; set; }
+    /// <summary>The request or scope that releases the lock, if the application does not.</summary>
+    public LockSet? LockSet { get; set; }
 
-    /// <summary>Null unless the application uses EF Core.</summary>
-    public AcquireCaller? Caller { get; set; }
+    /// <summary>The scope in which the acquire has begun.</summary>
+    public WorkScope? Scope { get; } = WorkScope.Current;
 
-    /// <summary>True once EF Core, or one of its transactions, has run a statement under the lock. That shows what the lock protects.</summary>
-    public bool HasStatement { get; set; }
+    /// <summary>The task of the acquire, until its grant.</summary>
+    public Task? Acquiring { get; set; }
 
     /// <summary>The continuation with which a method has awaited the acquire, if any.</summary>
     public Action? Awaiter { get; set; }
 
-    /// <summary>
-    /// The transactions of EF Core whose kept lock this handle has entered, and in which it has not run a statement yet.
-    /// Only such a statement proves that the holder sees their uncommitted data.
-    /// </summary>
-    public TransactionLocks[] Entered { get; set; } = [];
+    /// <summary>See <see cref="HandleHolder.RecordReceiver"/>.</summary>
+    public Task? Receiver { get; set; }
 
-    /// <summary>What is left of the minimum hold time. Zero or negative if nothing is.</summary>
-    public TimeSpan MinHoldLeft => request.MinHold is { } minHold ? minHold - Stopwatch.GetElapsedTime(grantTimestamp) : TimeSpan.Zero;
+    /// <summary>
+    /// The transactions whose kept lock this handle has entered, and that have run a statement under its name. The list is
+    /// cleared by a statement in one of them, which proves that the holder sees their uncommitted data.
+    /// </summary>
+    public EfTransaction[] Entered
+    {
+        get;
+        set => Interlocked.Add(ref enteredCount, value.Length - Interlocked.Exchange(ref field, value).Length);
+    } = [];
 
     /// <summary>True if the handle is disposed, and only a transaction holds the lock.</summary>
     private bool IsKeptForTransaction { get; set; }
 
-    private TransactionFlow[] Flows => [.. transactions.Select(transaction => transaction.Flow).OfType<TransactionFlow>()];
-
-    /// <summary>Drops a transaction's reference to each lock, and waits for the releases.</summary>
-    /// <remarks>All releases start at once, so that a store that does not reply costs one timeout.</remarks>
-    public static void ReleaseKept(LockHandle[] handles)
+    /// <summary>Makes an ambient transaction keep the lock, wherever the handle is disposed, and lets a loss stop its commit.</summary>
+    public void Join(TransactionLocks? transaction)
     {
-        foreach (var (handle, call) in handles.Where(each => each.DropReference()).Select(each => (each, each.BeginRelease(blocking: true))).ToArray())
-            handle.EndRelease(call.Result);
-    }
-
-    /// <summary>Makes this lock, and the outer holders that it has re-entered, part of a transaction.</summary>
-    public void Join(TransactionLocks transaction)
-    {
-        for (var handle = this; handle is not null; handle = handle.outer)
-        {
-            transaction.Add(handle);
-            if (handle.Request.ProtectsTransaction && handle.Frame?.Parent is { IsLent: true } lender)
-                lender.BorrowersTransaction = transaction;
-        }
-    }
-
-    /// <summary>Makes the handle notify the transaction when it is disposed. Returns false if it is disposed already.</summary>
-    public bool TryAttach(TransactionLocks transaction)
-    {
+        if (transaction is null || !request.ProtectsTransaction)
+            return;
         lock (pointer)
         {
-            if (!disposed && !transactions.Contains(transaction))
-                transactions = [.. transactions, transaction];
-            return !disposed;
+            if (!ambient.Contains(transaction))
+                ambient = [.. Array.FindAll(ambient, other => !other.HasEnded), transaction];
         }
+        transaction.Watch(this);
     }
 
-    public void Detach(TransactionLocks transaction)
+    /// <summary>Records that the acquire enters a lock that the transaction keeps.</summary>
+    public void MarkEntered(TransactionLocks transaction)
     {
-        lock (pointer)
-            transactions = Array.FindAll(transactions, other => other != transaction);
+        if (transaction is EfTransaction ef && !Entered.Contains(ef) && ef.HasStatementUnder(this))
+            Entered = [.. Entered, ef];
     }
 
-    public void KeepForTransaction()
+    /// <summary>Returns false if the transaction has no need for this handle, because it keeps all of its names already.</summary>
+    public bool KeepIn(TransactionPointer transaction)
     {
+        var code = Native.pawl_transaction_keep(transaction, pointer, 0);
+        // Disposing must not throw, and the transaction must not commit without the lock.
+        if (code < 0 && code != Native.ECLOSED)
+            NotifyLoss(LockLossReason.Taken);
+        if (code != Native.OK)
+            return false;
         Interlocked.Increment(ref references);
-        IsKeptForTransaction = true;
-        _ = Native.pawl_lock_keep(pointer); // the maximum hold time now applies only if another owner requests the lock
+        return IsKeptForTransaction = true;
     }
 
-    /// <summary>Returns the task of the async method that holds the lock, unless it is unknown or has ended.</summary>
-    public Task? FindHolderTask() => AwaitChain.EnumerateCallers(Frame?.Holder ?? Awaiter).FirstOrDefault(task => !task.IsCompleted);
+    public void DropReference()
+    {
+        if (Interlocked.Decrement(ref references) > 0)
+            return;
+        CheckLock(); // the release of a kept lock can have found a loss
+        Free();
+        provider.Telemetry.EndHold(holdPhase, loss);
+    }
 
     public bool SharesNameWith(LockHandle other) =>
         provider == other.Provider && request.NameArray.AsSpan().ContainsAny(other.Request.NameArray);
-
-    /// <summary>Returns whether this handle holds the name, and would be kept by a transaction.</summary>
-    public bool Protects(LockProvider store, string name) =>
-        granted && request.ProtectsTransaction && provider == store && request.NameArray.Contains(name);
-
-    /// <summary>Queries the store, and records a loss if the lock is gone. Returns false if the store has not replied.</summary>
-    public bool TryConfirm()
-    {
-        var code = IsLost ? Native.OK : ConfirmAsync(blocking: true).Result.Code;
-        if (code == Native.ENOTLOCKED)
-            NotifyLoss(LockLossReason.Taken);
-        return code is Native.OK or Native.ENOTLOCKED;
-    }
 
     /// <summary>Returns the reason why a commit must not rely on this lock, or null if there is none.</summary>
     public Exception? FindFailure()
@@ -121,44 +105,56 @@ internal sealed partial class LockHandle
             : code is Native.OK or Native.ENOTHELD ? null : Result.Of(code).ToException(request.ToString());
     }
 
-    /// <summary>
-    /// Tells each transaction of EF Core which code disposes the handle, so that this code can acquire the lock again.
-    /// This is not an async method, because it may have to set an <c>AsyncLocal</c> of its caller.
-    /// </summary>
-    private Task RecordFlowsAsync(bool blocking)
+    /// <summary>Call it on the stack of the disposal, whose flow shows what has run under the lock.</summary>
+    private void KeepForTransactions()
     {
-        EfTransaction.OnDisposing(this);
-        var isUnassigned = request.ProtectsTransaction && !disposed && !HasStatement && EfTransaction.MayIncludeCaller;
-        if (isUnassigned && blocking)
-            EfTransaction.JoinBegunOnStack(this);
-        if (!isUnassigned && !Array.Exists(transactions, transaction => transaction.Flow is not null))
-            return Task.CompletedTask;
-        Array.ForEach(Flows, flow => flow.RecordStep());
-        var holder = FindHolderTask();
-        if (holder is not null || !blocking)
-            return RecordChainAsync(holder, blocking, isUnassigned);
-        Array.ForEach(Flows, flow => flow.MarkCaller());
-        // The mark ends with the delegate of a Task.Run, so also record who awaits that task. An async delegate does not
-        // count, because it can start several transactions side by side.
-        return RuntimeInternals.RunningTask is { Status: TaskStatus.Running } task && !ReturnsTask(task.GetType())
-            ? RecordChainAsync(task, blocking, isUnassigned) : Task.CompletedTask;
-
-        static bool ReturnsTask(Type type) => type.GenericTypeArguments is [.., var result] && result.IsAssignableTo(typeof(Task));
-    }
-
-    private async Task RecordChainAsync(Task? holder, bool blocking, bool isUnassigned)
-    {
-        // If the holder ended before its callers have reached their awaits, they would go on without a trace, and wait for
-        // themselves at their next acquire.
-        var chain = await ChainWait.FindCallersAsync(holder, blocking, needsVariables: isUnassigned).ConfigureAwait(false);
-        if (isUnassigned)
-            EfTransaction.JoinAwaiting(this, chain);
-        foreach (var flow in Flows)
+        Join(AmbientTransaction.OfCaller()); // it may have begun after the acquire
+        foreach (var transaction in ambient)
+            KeepFor(transaction, hasStatement: false);
+        // A transaction that is still open at the end of a request belongs to a background task.
+        if (!EfListener.IsEfInUse || (LockSet is not null && LockSet == LockSet.Request))
+            return;
+        var use = CallerLocks.Find(Use!);
+        var (entries, accesses) = (use ?? Use!).Collect();
+        var (open, scope) = WorkScope.FindTransactions();
+        var used = entries.Where(entry => !IsOfOtherJob(entry, use) && entry.Transaction.IsOpen).ToList();
+        // A query beside the caller's transaction can decide a write that is saved later, unless the block has saved its own.
+        var needsCallers = LockSet is null && (use is null || (accesses != Access.None && !accesses.HasFlag(Access.Write)));
+        if (open is [var only] && (needsCallers || only.HidesStatements))
+            used.Add(new(only, HasStatement: false, Innermost: null));
+        else if (used is [] && ambient is [] && IsUncovered(needsCallers, accesses, open))
+            provider.ReportUnknownTransaction(request);
+        foreach (var each in used.GroupBy(entry => entry.Transaction))
         {
-            flow.RecordStep();
-            flow.RecordChain(chain);
+            if (!KeepFor(each.Key, each.Any(entry => entry.HasStatement)))
+                continue;
+            KeptLockEntry.AddHolder(this, each.Key, scope);
+            if (open is [var own] && own == each.Key)
+                scope!.WakeWaiters(this);
         }
     }
 
-    private bool DropReference() => Interlocked.Decrement(ref references) == 0;
+    /// <summary>Returns whether a transaction that pawl cannot find may have to keep the lock.</summary>
+    private static bool IsUncovered(bool needsCallers, Access accesses, TransactionLocks[] open) => open is [] && WorkScope.Current?.Request is null
+        ? needsCallers ? EfTransaction.IsAnyOpen : accesses == Access.None && EfTransaction.IsAnyHiding
+        : open.Any(transaction => needsCallers || (accesses == Access.None && transaction.HidesStatements));
+
+    /// <summary>
+    /// A loop that passes each handle to a job also passes it to all later jobs. Their statements run under a lock of their
+    /// own, which the job of this handle has not inherited.
+    /// </summary>
+    private bool IsOfOtherJob(LockUse.Entry entry, LockUse? use) => use == Use && use!.HasOwnStatement && !request.Reentrant
+        && entry.Innermost is { Handle: { Request.Reentrant: false, LockSet: null } } later && CallerLocks.Find(later) != later;
+
+    private bool KeepFor(TransactionLocks transaction, bool hasStatement)
+    {
+        if (!transaction.Keep(this, hasStatement))
+            return false;
+        for (var lender = Frame?.Parent; lender is not null; lender = lender.Parent)
+        {
+            if (lender.IsLent)
+                lender.BorrowersTransaction = transaction;
+        }
+        return true;
+    }
 }

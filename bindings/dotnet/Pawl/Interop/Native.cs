@@ -66,6 +66,10 @@ internal static unsafe partial class Native
         public nint on_event_arg;
         public int mode, limit;
         public long min_hold_ms;
+        public nint* transactions;
+        public nint n_transactions;
+        public nint* outer;
+        public nint n_outer;
     }
 
     public struct OwnerInfo
@@ -217,7 +221,17 @@ internal static unsafe partial class Native
     [LibraryImport(Library)]
     public static partial int pawl_lock_check(LockPointer handle);
     [LibraryImport(Library)]
-    public static partial int pawl_lock_keep(LockPointer handle);
+    public static partial int pawl_transaction_new(ClientPointer client, out TransactionPointer transaction);
+    [LibraryImport(Library)]
+    public static partial int pawl_transaction_keep(TransactionPointer transaction, LockPointer handle, uint flags);
+    [LibraryImport(Library)]
+    public static partial int pawl_transaction_confirm(nint transaction);
+    [LibraryImport(Library)]
+    public static partial int pawl_transaction_end(TransactionPointer transaction);
+    [LibraryImport(Library)]
+    public static partial void pawl_transaction_free(nint transaction);
+    [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
+    public static partial nint pawl_lock_name_owner(LockPointer handle, string name);
     [LibraryImport(Library)]
     public static partial int pawl_lock_confirm_async(LockPointer handle, delegate* unmanaged<nint, int, void> callback, nint arg);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
@@ -287,6 +301,15 @@ internal sealed class LockPointer() : SafeHandleZeroOrMinusOneIsInvalid(true)
     protected override bool ReleaseHandle()
     {
         Native.pawl_lock_free(handle);
+        return true;
+    }
+}
+
+internal sealed class TransactionPointer() : SafeHandleZeroOrMinusOneIsInvalid(true)
+{
+    protected override bool ReleaseHandle()
+    {
+        Native.pawl_transaction_free(handle);
         return true;
     }
 }

@@ -97,6 +97,23 @@ internal sealed class NativeClient
     public void Report(Action report) =>
         Post(() => lastReport = lastReport.ContinueWith(_ => report(), TaskScheduler.Default));
 
+    /// <summary>Returns null if the client is closed.</summary>
+    public TransactionPointer? CreateTransaction()
+    {
+        try
+        {
+            var result = Result.Of(Native.pawl_transaction_new(Pointer, out var transaction));
+            if (result.Code == Native.ECLOSED)
+                return null;
+            result.ThrowIfFailed(null);
+            return transaction;
+        }
+        catch (ObjectDisposedException)
+        {
+            return null;
+        }
+    }
+
     /// <summary>While the client is corked, it collects new calls for a moment, to send them together.</summary>
     public void Cork(bool corked)
     {

@@ -20,18 +20,29 @@ internal static class AsyncFlow
     public static IEnumerable<ReentryFrame> Frames => SkipEnded(Innermost.Value) is { } link ? FramesFrom(link) : [];
 
     /// <summary>Adds the frame to the caller's flow, until the enclosing async method returns.</summary>
-    public static void Add(ReentryFrame frame) => Innermost.Value = new(frame, SkipEnded(Innermost.Value));
+    public static void Add(ReentryFrame frame)
+    {
+        var outer = SkipEnded(Innermost.Value);
+        // One holder is enough for a transaction. Otherwise a loop would add a frame for each lock that it keeps.
+        if (frame.Transaction is not null && outer?.Frame.Transaction == frame.Transaction)
+            outer = SkipEnded(outer.Outer);
+        Innermost.Value = new(frame, outer);
+    }
 
     /// <summary>
     /// Returns the threads, including blocked ones, that are now in a flow that has the frame. For a frame that a
-    /// request only keeps, those are all threads of the request.
+    /// request only keeps, and for that of a scope, those are all of its threads.
     /// </summary>
     public static IEnumerable<Thread> ThreadsOf(ReentryFrame frame) => workers
-        .Where(worker => frame.IsKept ? worker.LockSet?.Request == frame.LockSet : Contains(worker.Flow, frame))
+        .Where(worker => frame.Scope is { } scope ? worker.Scope?.IsWithin(scope) == true
+            : frame.IsKept ? worker.LockSet?.Request == frame.LockSet : Contains(worker.Flow, frame))
         .Select(worker => worker.Thread);
 
     /// <summary>Called on a thread each time its <see cref="LockSet.Current"/> changes.</summary>
     public static void OnLockSetChanged(LockSet? current) => (currentWorker ??= AddWorker()).LockSet = current;
+
+    /// <summary>Called on a thread each time its <see cref="WorkScope.Current"/> changes.</summary>
+    public static void OnScopeChanged(WorkScope? current) => (currentWorker ??= AddWorker()).Scope = current;
 
     // Runs each time a thread enters or leaves a flow with a frame, so the usual case must take constant time.
     private static void OnChanged(AsyncLocalValueChangedArgs<Link?> change)
@@ -72,7 +83,7 @@ internal static class AsyncFlow
 
     private static Link? SkipEnded(Link? link)
     {
-        while (link is { Frame.Handle: null })
+        while (link is { Frame.HasEnded: true })
             link = link.Outer;
         return link;
     }
@@ -97,5 +108,6 @@ internal static class AsyncFlow
         public readonly Thread Thread = Thread.CurrentThread;
         public volatile Link? Flow;
         public volatile LockSet? LockSet;
+        public volatile WorkScope? Scope;
     }
 }

@@ -41,7 +41,7 @@ internal static class Reentry
         {
             frame.RefuseUpgrade(request);
             if (request.NameArray.Length > 1 && frame.Handle?.OwnerUnlessDisposed is { } outerOwner
-                && AsyncFlow.Frames.Any(other => other.Excludes(provider, request, outerOwner)))
+                && AsyncFlow.Frames.Any(other => !other.HasSameRootAs(frame) && other.Excludes(provider, request, outerOwner)))
             {
                 throw new LockUsageException($"Lock '{request}' would wait for itself: the caller holds its names with "
                     + "different owners. Acquire them together from the start, or give all of them the same Owner.")
@@ -55,12 +55,13 @@ internal static class Reentry
             timeout = wait.Remaining;
 
             // The previous borrower has not committed yet, so this one would read old data.
-            if (frame.BorrowersTransaction is { Ended.IsCompleted: false } uncommitted && uncommitted != transaction)
+            if (frame.BorrowersTransaction is { HasEnded: false } uncommitted && uncommitted != transaction)
             {
                 frame.ReentrySemaphore.Release();
                 var commit = new LockWait(provider, request, wait.Remaining, blocking, cancellationToken);
-                if (await uncommitted.IsContinuedByCallerAsync(handle, commit).ConfigureAwait(false))
-                    (transaction, handle.Entered) = (uncommitted, [uncommitted]);
+                if ((uncommitted == frame.LendersTransaction && uncommitted == WorkScope.OnlyTransaction)
+                    || await KeptLockEntry.WaitAsync(uncommitted, commit).ConfigureAwait(false))
+                    handle.MarkEntered(transaction = uncommitted);
                 else if (!await commit.UntilAsync(uncommitted.Ended).ConfigureAwait(false))
                     return new() { Admission = Admission.BehindParallelTask };
                 timeout = commit.Remaining;
@@ -98,18 +99,18 @@ internal static class Reentry
         var lastFrame = caller?.GetCustomProperty(LastFrameProperty) as ReentryFrame;
         if (lastFrame?.Excludes(provider, request, plan.Owner) == true)
             return LockBusyException.BehindParallelTask(request);
-        var keeping = TransactionLocks.FindKeeping(provider, request);
-        if (keeping is [{ Flow: not null }, ..])
+        var keeping = TransactionLocks.FindKeeping(provider, request.NameArray);
+        if (keeping is [EfTransaction, ..])
         {
-            return LockBusyException.For(request, "an EF Core transaction of this process keeps it until the commit or rollback."
-                + $" {DeadlockAdvice}. To acquire it again in that transaction, await the acquire from the transaction's method");
+            return LockBusyException.For(request, "an EF Core transaction of this process keeps it until the commit or rollback. If"
+                + " this call belongs to that transaction, run the code that begins it with 'locks.RunInScopeAsync(async () => { ... })',"
+                + " and await the call there. Around Parallel or a thread, hold the lock, and add 'using (handle.Lend()) { ... }'. "
+                + DeadlockAdvice);
         }
         if (keeping is not [])
         {
             return LockBusyException.For(request, "a TransactionScope of this process keeps it until its transaction ends. Code in"
-                + " another transaction, or in a scope with RequiresNew or Suppress, must wait for that. The same transaction"
-                + " cannot combine names that it has locked in separate nested or parallel calls: acquire them together from the start. "
-                + DeadlockAdvice);
+                + $" another transaction, or in a scope with RequiresNew or Suppress, must wait for that. {DeadlockAdvice}");
         }
         var isHeldHere = request is { Reentrant: true, Limit: null } && request.NameArray.Any(name =>
             provider.Holders.GetValueOrDefault(name)?.Frame?.Excludes(provider, request, plan.Owner) == true);
@@ -121,7 +122,7 @@ internal static class Reentry
 /// The owner and timeout with which to call libpawl, once it is decided whether the acquire is a re-entry.
 /// </summary>
 /// <param name="Parent">The frame to re-enter, whose semaphore the caller now holds. Null if there is none.</param>
-/// <param name="Owner">The owner to acquire as. Null creates a new owner.</param>
+/// <param name="Owner">The owner that the caller has passed, or that of the parent. Null stands for a new owner.</param>
 /// <param name="Timeout">What is left of the caller's timeout.</param>
 /// <param name="Admission">How the wait to re-enter has ended. After a timeout, libpawl is not called.</param>
 internal readonly record struct AcquirePlan(

@@ -44,7 +44,18 @@ internal sealed class ReentryFrame
             parent?.child = this;
     }
 
-    /// <summary>The handle whose lock a nested acquire re-enters, or null if the frame has ended.</summary>
+    /// <summary>Creates a frame without a lock, for a holder of the locks that the transaction keeps.</summary>
+    public ReentryFrame(TransactionLocks transaction) => (root, Transaction) = (this, transaction);
+
+    /// <summary>See <see cref="KeptLockEntry"/>. Null in the frame of a lock.</summary>
+    public TransactionLocks? Transaction { get; }
+
+    /// <summary>The scope whose work is the holder of this frame without a lock. Such a frame is in no flow.</summary>
+    public WorkScope? Scope { get; init; }
+
+    public bool HasEnded => handle is null && Transaction is not { HasEnded: false };
+
+    /// <summary>The handle whose lock a nested acquire re-enters. Null if the frame has ended, or has no lock.</summary>
     public LockHandle? Handle => handle;
 
     /// <summary>The frame that this frame has re-entered. Null in the root frame.</summary>
@@ -56,7 +67,7 @@ internal sealed class ReentryFrame
     /// </summary>
     public object? Holder
     {
-        get => holder;
+        get => Scope is null ? holder : KeptLockEntry.HolderOf(Scope, Transaction!);
         set => holder = value;
     }
 
@@ -72,6 +83,9 @@ internal sealed class ReentryFrame
     /// The transaction of the last task that borrowed this frame. Other borrowers wait until it has ended.
     /// </summary>
     public TransactionLocks? BorrowersTransaction { get; set; }
+
+    /// <summary>The caller's transaction at the begin of the last loan. The borrowers that share it need not wait for its end.</summary>
+    public TransactionLocks? LendersTransaction { get; private set; }
 
     /// <summary>True while a re-entry holds the semaphore of this exclusive frame.</summary>
     public bool IsReentered => Volatile.Read(ref semaphore) is { CurrentCount: 0 };
@@ -183,6 +197,23 @@ internal sealed class ReentryFrame
         return isSameLock && modesConflict && handle?.OwnerUnlessDisposed is { } holder && holder != owner;
     }
 
+    public bool HasSameRootAs(ReentryFrame other) => root == other.root;
+
+    /// <summary>Returns this frame's handle, and the outer handles that hold further names of the request.</summary>
+    public LockHandle[] FindHandlesOf(LockRequest request)
+    {
+        List<LockHandle> found = [];
+        var missing = request.NameArray;
+        for (var frame = this; frame is not null && missing is not []; frame = frame.parent)
+        {
+            if (frame.handle is not { } held || (frame != this && !held.Request.NameArray.AsSpan().ContainsAny(missing)))
+                continue;
+            found.Add(held);
+            missing = [.. missing.Except(held.Request.NameArray)];
+        }
+        return [.. found];
+    }
+
     public bool HasNameOf(LockRequest request) => handle is { } held && held.Request.NameArray.AsSpan().ContainsAny(request.NameArray);
 
     /// <summary>Throws if a reader tries to re-enter its lock as a writer.</summary>
@@ -225,6 +256,7 @@ internal sealed class ReentryFrame
     /// <summary>Lets any task that has this frame in its flow re-enter it, until <see cref="EndLoan"/>.</summary>
     public void BeginLoan()
     {
+        LendersTransaction = WorkScope.OnlyTransaction;
         Interlocked.Increment(ref loans);
         waiters?.WakeAll();
     }

@@ -58,9 +58,9 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
 
     // A thread that has left the holder's flow can be running a task that shares only the holder's request.
     private bool IsCalledByBlockingHolder =>
-        Holder is BlockingHolder { IsCalling: true } && (working is null || AsyncFlow.Frames.Contains(working));
+        Holder is BlockingHolder { IsCalling: true } && (working is null or { Scope: not null } || AsyncFlow.Frames.Contains(working));
 
-    private bool IsOver => frame.Handle is not { IsLost: false };
+    private bool IsOver => frame.HasEnded || frame.Handle is { IsLost: true };
 
     private bool IsLent => frame.IsLent || working is { IsLent: true };
 
@@ -78,6 +78,26 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
         var wait = WaitAsync(needsProof);
         ownTask = wait;
         return wait;
+    }
+
+    /// <summary>
+    /// For frames without a lock, returns whether one of their holders calls the acquire or waits for it, or
+    /// <paramref name="isLent"/> is true. libpawl admits one handle at a time, so a wait that can end early is enough.
+    /// </summary>
+    public static Task<bool> UntilOneIsWaitingAsync(List<ReentryFrame> frames, Func<bool> isLent, LockWait limit)
+    {
+        var waits = frames.ConvertAll(frame => new ReentryWait(frame, limit.Remaining, limit.Blocking, limit.CancellationToken) { working = frame });
+        if (limit.Blocking && waits.Exists(wait => wait.IsCalledByBlockingHolder))
+            return Task.FromResult(true);
+        waits.ForEach(wait => wait.guess = new(wait.working!, wait.Holder, limit.Blocking));
+        var proof = ProveAsync();
+        waits.ForEach(wait => wait.ownTask = proof);
+        return proof;
+
+        async Task<bool> ProveAsync() => await waits[0].UntilAsync(() => isLent() || waits.Exists(IsWaiting)).ConfigureAwait(false);
+
+        bool IsWaiting(ReentryWait wait) => wait.Holder is { } holder and not Task { IsCompleted: true }
+            && (AwaitChain.IsAwaited(limit.Blocking ? wait.guess!.CallingTask : wait.ownTask, holder) || wait.IsAwaited());
     }
 
     /// <summary>Makes the wait poll now, and then at short intervals again.</summary>

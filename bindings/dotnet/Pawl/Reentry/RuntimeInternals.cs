@@ -86,9 +86,6 @@ internal static class RuntimeInternals
             return [.. several.Select(Resolve).OfType<object>()];
     }
 
-    /// <summary>Returns whether the task has a continuation, but not one that leads on to another task.</summary>
-    public static bool HasUnknownWaiter(Task task) => Read(task, "m_continuationObject") is not null && WaitersOf(task) is not [Task, ..];
-
     /// <summary>
     /// Returns the async method or task that a continuation resumes, or null if it is of another kind.
     /// </summary>
@@ -129,10 +126,6 @@ internal static class RuntimeInternals
         _ => false,
     };
 
-    /// <summary>For a worker of <c>Parallel.ForAsync</c> or <c>ForEachAsync</c>, returns the task of the whole loop.</summary>
-    public static Task? LoopOf(Task worker) => VariablesOf(worker).OfType<TaskCompletionSource>()
-        .FirstOrDefault(state => state.GetType().DeclaringType?.FullName == Tasks + "Parallel")?.Task;
-
     /// <summary>Returns how many tasks of a <c>Task.WhenAll</c> have not ended, or null if that is unknown.</summary>
     public static int? CountUnfinished(object whenAll) =>
         (Read(whenAll, "_remainingToComplete") ?? Read(whenAll, "m_count") ?? Read(whenAll, "_count")) as int?;
@@ -156,55 +149,23 @@ internal static class RuntimeInternals
     public static bool HasYielded(Task task) =>
         Read(task, "StateMachine") is IAsyncDisposable iterator && Read(iterator, "<>1__state") is < -3; // the compiler's numbering
 
-    /// <summary>Returns whether the task is that of an async method.</summary>
-    public static bool IsAsyncMethod(Task task) =>
-        NameOf(task) is { } name && (name == "RuntimeAsyncTask`1" || name.EndsWith("StateMachineBox`1", StringComparison.Ordinal));
-
-    /// <summary>Returns a number that is the same for all tasks that are suspended in the same async method.</summary>
-    /// <remarks>With runtime async, all methods share the type of their tasks. So this reads where the outermost one resumes.</remarks>
-    public static unsafe nint MethodIdOf(Task task)
-    {
-        var outermost = NameOf(task) == "RuntimeAsyncTask`1" && RuntimeFeature.IsDynamicCodeCompiled ? Read(task, "m_stateObject") : null;
-        if (Continuation?.IsInstanceOfType(outermost) != true)
-            return task.GetType().TypeHandle.Value;
-        while (FindField(Continuation, "Next")?.GetValue(outermost) is { } caller)
-            outermost = caller;
-        return FindField(Continuation, "ResumeInfo")?.GetValue(outermost) is Pointer resume ? (nint)Pointer.Unbox(resume) : 0;
-    }
-
-    /// <summary>Returns the contexts in which the async methods of a task resume. Null stands for the default one.</summary>
+    /// <summary>Returns the contexts in which the async methods of a task resume, except for the default one.</summary>
     /// <remarks>With runtime async, the result is empty while the task is running.</remarks>
-    public static IEnumerable<ExecutionContext?> ContextsOf(Task method)
-    {
-        if (NameOf(method) != "RuntimeAsyncTask`1")
-            return [Read(method, "m_stateObject") as ExecutionContext];
-        var variables = VariablesOf(method).ToArray();
-        return variables is [] ? [] : variables.OfType<ExecutionContext?>().DefaultIfEmpty();
-    }
-
-    /// <summary>Returns whether the task is that of a method with runtime async, whose variables are now on a stack.</summary>
-    public static bool HidesVariables(Task task) => NameOf(task) == "RuntimeAsyncTask`1" && StateOf(task).Running is not null;
-
-    /// <summary>Returns the values that an async method keeps across its awaits, also those that its lambdas capture.</summary>
-    public static IEnumerable<object> VariablesOf(Task method)
+    public static IEnumerable<ExecutionContext> ContextsOf(Task method)
     {
         // With runtime async, one task has a continuation for each of the methods that await each other.
-        var pending = new Stack<object?>(NameOf(method) == "RuntimeAsyncTask`1" && RuntimeFeature.IsDynamicCodeCompiled
-            ? [Read(method, "m_stateObject")] : FieldsOf(Read(method, "StateMachine")));
-        for (HashSet<object> seen = new(ReferenceEqualityComparer.Instance); pending.TryPop(out var value);)
+        for (var pending = new Stack<object?>([Read(method, "m_stateObject")]); pending.TryPop(out var value);)
         {
-            if (value is null || !seen.Add(value))
-                continue;
-            if (Continuation?.IsInstanceOfType(value) == true)
-                ReferencesOf(value).ForEach(pending.Push);
-            else if (value.GetType().Name.StartsWith("<>c__DisplayClass", StringComparison.Ordinal))
-                Array.ForEach(FieldsOf(value), pending.Push);
-            else
-                yield return value;
+            if (Continuation?.IsInstanceOfType(value) != true)
+            {
+                if (value is ExecutionContext context)
+                    yield return context;
+            }
+            else if (RuntimeFeature.IsDynamicCodeCompiled)
+            {
+                ReferencesOf(value!).ForEach(pending.Push);
+            }
         }
-
-        static object?[] FieldsOf(object? owner) => [.. (owner?.GetType().GetFields(Declared) ?? [])
-            .Where(field => !field.FieldType.IsValueType).Select(field => field.GetValue(owner))];
     }
 
     private static TaskState StateOfMachine(object machine)
@@ -308,7 +269,7 @@ internal static class RuntimeInternals
             (Compiler + "AsyncDispatcherInfo", ["t_current"]),
             (Compiler + "AsyncHelpers+RuntimeAsyncTask`1", []),
             (Compiler + "AsyncHelpers+ValueTaskSourceContinuation", ["Source"]),
-            (Compiler + "Continuation", ["Next", "ResumeInfo"]),
+            (Compiler + "Continuation", []),
             (Compiler + "RuntimeAsyncTaskContinuation", ["Task", "RuntimeAsyncTask"]),
         ];
         foreach (var (name, fields) in needed)

@@ -14,6 +14,7 @@ internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
     // The set that receives this scope's locks: requestLocks if this is the HTTP request's own scope, or ownLocks after
     // BindToScope. While it is null, the scope cannot acquire locks.
     private volatile LockSet? boundLocks;
+    private WorkScope? work;
 
     public ScopeLifetime()
     {
@@ -41,11 +42,21 @@ internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
         return boundLocks is not null;
     }
 
-    public void Bind() => boundLocks = LockSet;
+    public void Bind()
+    {
+        if (!TryBindToRequest())
+            (boundLocks, work) = (ownLocks, WorkScope.Begin());
+    }
 
-    public void Dispose() => ownLocks.EndAsync(blocking: true).GetAwaiter().GetResult();
+    public void Dispose() => EndAsync(blocking: true).GetAwaiter().GetResult();
 
-    public ValueTask DisposeAsync() => new(ownLocks.EndAsync(blocking: false));
+    public ValueTask DisposeAsync() => new(EndAsync(blocking: false));
+
+    private Task EndAsync(bool blocking)
+    {
+        work?.End();
+        return ownLocks.EndAsync(blocking);
+    }
 }
 
 /// <summary>

@@ -4,35 +4,37 @@ using System.Transactions;
 
 namespace Pawl;
 
-/// <summary>Connects the transaction of a <c>TransactionScope</c> to its <see cref="TransactionLocks"/>.</summary>
-internal sealed class AmbientTransaction(Transaction transaction) : IEnlistmentNotification
+/// <summary>The transaction of a <c>TransactionScope</c>, or one in which EF Core has enlisted.</summary>
+internal sealed class AmbientTransaction(Transaction transaction) : TransactionLocks, IEnlistmentNotification
 {
     private static readonly ConcurrentDictionary<Transaction, AmbientTransaction> Open = new();
     private static readonly Lazy<EnlistmentListener> Listener = new(() => new());
 
-    private readonly TransactionLocks locks = new(flow: null);
-
     /// <summary>Begins to notice the transactions that begin under a lock. Later calls do nothing.</summary>
     public static void Subscribe() => _ = Listener.Value;
 
-    /// <summary>Returns the locks of the caller's transaction, or null if the caller has no open transaction.</summary>
-    public static TransactionLocks? LocksOfCaller()
+    /// <summary>Returns null if the caller has no open transaction.</summary>
+    public static AmbientTransaction? OfCaller() => Of(Find());
+
+    /// <summary>Returns null unless the transaction is open.</summary>
+    public static AmbientTransaction? Of(Transaction? transaction)
     {
-        if (Find() is not { } transaction)
+        if (transaction is null)
             return null;
-        if (Open.TryGetValue(transaction, out var known))
-            return known.locks;
-        var created = new AmbientTransaction(transaction);
-        var ambient = Open.GetOrAdd(transaction, created);
-        if (ambient == created)
-            created.Enlist();
-        return ambient.locks.Ended.IsCompleted ? null : ambient.locks;
+        if (!Open.TryGetValue(transaction, out var ambient))
+        {
+            var created = new AmbientTransaction(transaction);
+            ambient = Open.GetOrAdd(transaction, created);
+            if (ambient == created)
+                created.Enlist();
+        }
+        return ambient.HasEnded ? null : ambient;
     }
 
     void IEnlistmentNotification.Prepare(PreparingEnlistment enlistment)
     {
         EndWithScope();
-        if (locks.FindFailure() is { } error)
+        if (FindFailure() is { } error)
             enlistment.ForceRollback(error);
         else
             enlistment.Done();
@@ -47,6 +49,8 @@ internal sealed class AmbientTransaction(Transaction transaction) : IEnlistmentN
     void IEnlistmentNotification.Commit(Enlistment enlistment) => enlistment.Done();
 
     void IEnlistmentNotification.InDoubt(Enlistment enlistment) => enlistment.Done();
+
+    protected override void OnEnded() => Open.TryRemove(transaction, out _);
 
     /// <summary>Returns the transaction of the caller's innermost scope, if any. It may have ended.</summary>
     private static Transaction? Find()
@@ -88,7 +92,7 @@ internal sealed class AmbientTransaction(Transaction transaction) : IEnlistmentN
     {
         // A clone can be disposed while the commit of the original is running, so its disposal proves nothing.
         if (transaction is not DependentTransaction && !IsDisposed())
-            locks.PollUntil(IsDisposed, End);
+            PollUntil(IsDisposed);
     }
 
     private bool IsDisposed()
@@ -102,12 +106,6 @@ internal sealed class AmbientTransaction(Transaction transaction) : IEnlistmentN
         {
             return true;
         }
-    }
-
-    private void End()
-    {
-        locks.End();
-        Open.TryRemove(transaction, out _);
     }
 
     /// <summary>
@@ -126,8 +124,10 @@ internal sealed class AmbientTransaction(Transaction transaction) : IEnlistmentN
 
         protected override void OnEventWritten(EventWrittenEventArgs written)
         {
-            if (written.EventName == "TransactionstateEnlist" && CallerLocks.Find() is [_, ..] held)
-                LocksOfCaller()?.Watch(held.Select(each => each.Handle));
+            if (written.EventName != "TransactionstateEnlist")
+                return;
+            foreach (var handle in CallerLocks.ReliedOn(LockSet.Current))
+                OfCaller()?.Watch(handle);
         }
     }
 }

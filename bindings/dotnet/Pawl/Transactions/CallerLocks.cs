@@ -1,75 +1,164 @@
 namespace Pawl;
 
-/// <summary>Finds the locks under which the calling code runs, and on which its transactions therefore depend.</summary>
-internal static class CallerLocks
+/// <summary>The locks under which the calling code runs. An instance is the immutable value of one async flow.</summary>
+/// <remarks>
+/// The flow's own locks are those that it has acquired or inherited. But an <c>AsyncLocal</c> ends with its async method,
+/// which may return the handle. A thread goes from such a method directly to its caller: at the method's first await, and
+/// usually at its end. So each flow that a thread enters gets a copy of the locks that the thread has left.
+/// <para>
+/// This is the only inference about transactions. Most copies land in unrelated code, so a copy counts only once the
+/// handle is disposed in the flow that has it, and then only adds a transaction that keeps the lock.
+/// </para>
+/// </remarks>
+internal sealed class CallerLocks
 {
-    // A lock that is not reentrant has no frame in the caller's flow, so its acquire is recorded here.
-    private static readonly AsyncLocal<Link?> Unframed = new();
+    // A loop that starts jobs gets a copy from each, and passes all of them on. These limits keep its cost constant.
+    private const int MaxCopies = 24, MaxDepth = 12;
 
-    /// <summary>Adds the acquire of a lock without a frame to the caller's flow.</summary>
-    public static void Add(Task<ILockHandle?> acquire)
+    private static readonly CallerLocks Empty = new(null, []);
+    private static readonly AsyncLocal<CallerLocks?> Ambient = new(OnChanged);
+
+    private readonly Link? own;
+    private readonly LockUse[] copies;
+
+    private CallerLocks(Link? own, LockUse[] copies) => (this.own, this.copies) = (own, copies);
+
+    /// <summary>False if the caller certainly runs under no lock that it has acquired, inherited or received.</summary>
+    public static bool Any => Ambient.Value is { } flow && (SkipEnded(flow.own) is not null || Array.Exists(flow.copies, copy => !copy.HasEnded));
+
+    /// <summary>The caller's own locks, innermost first.</summary>
+    public static IEnumerable<LockHandle> Own
     {
-        var added = Unframed.Value = new(acquire) { Outer = Unframed.Value };
-        // Drop the locks that have ended, so that a loop does not grow the list.
-        for (var link = added; link.Outer is { } outer;)
+        get
         {
-            if (outer.Acquire.IsCompleted && outer.Handle is null)
-                link.Outer = outer.Outer;
-            else
-                link = outer;
+            for (var link = SkipEnded(Ambient.Value?.own); link is not null; link = link.Next)
+            {
+                if (link.Use.Handle is { } handle)
+                    yield return handle;
+            }
         }
     }
 
-    /// <summary>Returns the caller's locks that protect transactions. A lock can be listed more than once.</summary>
-    public static Held[] Find()
+    /// <summary>The copies that the caller is proven to have got together with the handle.</summary>
+    public static IEnumerable<LockHandle> Received(Func<LockHandle, bool> filter) =>
+        from copy in Ambient.Value?.copies ?? []
+        let handle = copy.Handle
+        where handle is not null && filter(handle) && HandleHolder.HasReceived(handle, () => Find(copy) == copy)
+        select handle;
+
+    /// <summary>Makes the calling method, and the code that it calls or starts, run under the lock.</summary>
+    public static void Add(LockHandle? handle)
     {
-        var (frames, unframed, scope) = (AsyncFlow.Frames, Unframed.Value, LockSet.Current);
-        // EF Core calls this for each of the application's statements, and most of them run under no lock.
-        if (unframed is null && scope?.LocksWithRequest is null or [] && !frames.Any())
-            return [];
-        var ofRequest = HandlesOf(scope?.Request);
-        List<Held> found = [.. HandlesOf(scope).Select(handle => new Held(handle, Frame: null, MayOutlast: false))];
-        foreach (var frame in frames)
-        {
-            if (frame.Handle is { } handle)
-                found.Add(new(handle, frame, MayOutlast: !ofRequest.Contains(handle)));
-        }
-        for (; unframed is not null; unframed = unframed.Outer)
-        {
-            if (unframed.Handle is { } handle)
-                found.Add(new(handle, Frame: null, MayOutlast: true));
-        }
-        return [.. found.Where(held => held.Handle.Request.ProtectsTransaction)];
+        if (handle?.Use is { } use && (Ambient.Value ?? Empty) is var flow && flow.own?.Use != use)
+            Ambient.Value = new(new(use, SkipEnded(flow.own)), flow.copies);
     }
 
-    private static LockHandle[] HandlesOf(LockSet? scope) =>
-        [.. scope?.LocksWithRequest.Select(held => held.Frame?.Handle).OfType<LockHandle>() ?? []];
+    /// <summary>Returns the caller's use of the same handle, or null if that has come from elsewhere.</summary>
+    public static LockUse? Find(LockUse any) => Ambient.Value?.Find(any, int.MaxValue);
 
-    /// <summary>One lock of the caller.</summary>
-    /// <param name="Handle">The lock's handle.</param>
-    /// <param name="Frame">The frame through which the caller has the lock, if any.</param>
-    /// <param name="MayOutlast">
-    /// False for a lock that only the caller's scope keeps, and for a request's lock. If a transaction of such a caller
-    /// is still open at the release, it belongs to a background task.
-    /// </param>
-    public readonly record struct Held(LockHandle Handle, ReentryFrame? Frame, bool MayOutlast)
+    /// <summary>Returns the locks whose loss must stop the caller's writes. A lock can be listed more than once.</summary>
+    public static IEnumerable<LockHandle> ReliedOn(LockSet? scope) => Ambient.Value is null && scope?.LocksWithRequest is null or [] ? []
+        : Own.Concat(Received(handle => handle.FindFailure() is not null))
+            .Concat(scope?.LocksWithRequest.Select(held => held.Frame?.Handle).OfType<LockHandle>().Where(handle => handle.Use is not null) ?? []);
+
+    /// <summary>Records a statement, a change or a begin under all locks of the caller.</summary>
+    public static void Record(TransactionLocks? transaction, Access access)
     {
-        /// <summary>True if the holder is known to be doing something else than calling or awaiting the calling code.</summary>
-        public bool IsHeldElsewhere => Frame switch
+        if (Ambient.Value is not { } flow)
+            return;
+        var innermost = SkipEnded(flow.own);
+        // Stop at a link that has passed the same event on before, so that the cost does not grow with the held locks.
+        for (var link = innermost; link is not null && (link.TryRecord(transaction, access) || link == innermost); link = link.Next)
         {
-            { IsLent: true } => false,
-            { Holder: BlockingHolder { Thread: var thread } } => thread != Thread.CurrentThread && AsyncFlow.ThreadsOf(Frame).Contains(thread),
-            _ => (Frame?.Holder ?? Handle.FindHolderTask()) is { } holder && AwaitChain.FindInnermostState(holder).IsIdle,
-        };
+            link.Use.Record(transaction, access, link == innermost ? null : innermost!.Use);
+            if (link.Use.Handle is { } handle)
+                transaction?.Watch(handle);
+        }
+        foreach (var copy in flow.copies)
+        {
+            if (!copy.HasEnded)
+                copy.Record(transaction, access, innermost: null);
+        }
+        if (transaction is not null)
+            WorkScope.AddToCurrent(transaction);
     }
 
-    private sealed class Link(Task<ILockHandle?> acquire)
+    private static Link? SkipEnded(Link? link)
     {
-        public Task Acquire => acquire;
-        public Link? Outer { get; set; }
+        while (link is { Use.HasEnded: true })
+            link = link.Outer;
+        return link;
+    }
 
-        /// <summary>Null unless the lock is held.</summary>
-        public LockHandle? Handle =>
-            acquire is { IsCompletedSuccessfully: true, Result: LockHandle { IsDisposed: false } handle } ? handle : null;
+    // .NET calls this after it has changed the thread's context, so a new value goes to the flow that the thread enters.
+    private static void OnChanged(AsyncLocalValueChangedArgs<CallerLocks?> change)
+    {
+        if (!change.ThreadContextChanged || change.PreviousValue is not { } left || !EfListener.IsEfInUse)
+            return;
+        var entered = change.CurrentValue ?? Empty;
+        List<LockUse>? added = null;
+        var link = left.own;
+        for (var i = 0; i < MaxCopies && link is not null && link != entered.own; i++, link = link.Outer)
+            Copy(link.Use);
+        foreach (var copy in left.copies == entered.copies ? [] : left.copies)
+            Copy(copy);
+        if (added is null)
+            return;
+        added.AddRange(Array.FindAll(entered.copies, copy => !copy.HasEnded));
+        // The more methods a copy has passed, the less likely it is that they have all returned the handle.
+        Ambient.Value = new(entered.own, added.Count <= MaxCopies ? [.. added] : [.. added.OrderBy(copy => copy.Depth).Take(MaxCopies)]);
+
+        void Copy(LockUse use)
+        {
+            if (use is { Depth: < MaxDepth, Handle.MayBeReturned: true } && entered.Find(use, MaxCopies) is null)
+                (added ??= []).Add(new(use));
+        }
+    }
+
+    private LockUse? Find(LockUse any, int maxLinks)
+    {
+        for (var link = own; link is not null && maxLinks-- > 0; link = link.Outer)
+        {
+            if (link.Use.IsOfSameHandleAs(any))
+                return link.Use;
+        }
+        foreach (var copy in copies)
+        {
+            if (copy.IsOfSameHandleAs(any))
+                return copy;
+        }
+        return null;
+    }
+
+    /// <summary>One own lock of a flow, and the locks around it.</summary>
+    private sealed class Link
+    {
+        private readonly int linksToCleanup;
+        private TransactionLocks? recordedTransaction;
+        private Access recordedAccesses;
+
+        public Link(LockUse use, Link? outer)
+        {
+            (Use, Outer, linksToCleanup) = (use, outer, outer?.linksToCleanup - 1 ?? 1);
+            // If each acquire precedes an earlier release, ended locks lie below held ones. Drop them when the chain has doubled.
+            for (var link = linksToCleanup == 0 ? this : null; link is not null; link = link.Next)
+                linksToCleanup++;
+        }
+
+        public LockUse Use { get; }
+        public Link? Outer { get; private set; }
+        public Link? Next => Outer = SkipEnded(Outer);
+
+        /// <summary>Returns false if this link, and so all outer ones, have recorded the event before.</summary>
+        public bool TryRecord(TransactionLocks? transaction, Access access)
+        {
+            lock (this)
+            {
+                var isNew = access == Access.None || !recordedAccesses.HasFlag(access) || (transaction ?? recordedTransaction) != recordedTransaction;
+                if (access != Access.None)
+                    (recordedTransaction, recordedAccesses) = (transaction ?? recordedTransaction, recordedAccesses | access);
+                return isNew;
+            }
+        }
     }
 }

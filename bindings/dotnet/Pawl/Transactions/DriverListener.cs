@@ -1,16 +1,18 @@
 using System.Data.Common;
 using System.Diagnostics;
+using System.Diagnostics.CodeAnalysis;
 using System.Reflection;
 
 namespace Pawl;
 
 /// <summary>
-/// Passes the commands that Dapper or ADO.NET runs in a transaction of EF Core to <see cref="EfTransaction"/>. EF Core
-/// does not see them, but the drivers for PostgreSQL, MySQL and SQL Server publish them for tracing.
+/// Follows the commands of Dapper and ADO.NET under a lock. EF Core does not see them, but the drivers for PostgreSQL, MySQL
+/// and SQL Server publish them for tracing.
 /// </summary>
 internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
 {
     private const string SqlClientCommand = "Microsoft.Data.SqlClient.WriteCommandBefore";
+    private const BindingFlags Internal = BindingFlags.NonPublic | BindingFlags.Instance;
 
     // The names are constants, so the trimmer keeps these public properties.
     private static readonly PropertyInfo?[] SessionIds =
@@ -18,6 +20,14 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
         Type.GetType("Npgsql.NpgsqlConnection, Npgsql")?.GetProperty("ProcessID"),
         Type.GetType("MySqlConnector.MySqlConnection, MySqlConnector")?.GetProperty("ServerThread"),
     ];
+
+    // These two are internal. Without them, a transaction that ends through ADO.NET keeps its locks until it is disposed.
+    private static readonly PropertyInfo? NpgsqlConnector = Type.GetType("Npgsql.NpgsqlConnection, Npgsql")?.GetProperty("Connector", Internal);
+    private static readonly PropertyInfo? NpgsqlStatus = Type.GetType("Npgsql.Internal.NpgsqlConnector, Npgsql")?.GetProperty("TransactionStatus", Internal);
+
+    // The open transactions by their connection's number. The references are weak, so that a driver can recover a connection
+    // that the application has leaked.
+    private static readonly Dictionary<int, WeakReference<EfTransaction>[]> BySession = [];
 
     // An activity that is not recorded reaches no exporter, so the application's traces stay as they are.
     private static readonly Lazy<bool> Tracing = new(() =>
@@ -32,8 +42,7 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
         return true;
     });
 
-    private static bool IsNeeded =>
-        EfListener.IsEfInUse && !EfListener.IsInAsyncCommand && (HandleTrail.ReachesCaller || CallerLocks.Find() is not []);
+    private static bool IsNeeded => EfListener.IsEfInUse && !EfListener.IsInAsyncCommand && CallerLocks.Any;
 
     /// <summary>Begins to follow Npgsql and MySqlConnector, for the life of the process. Later calls do nothing.</summary>
     public static void Subscribe() => _ = Tracing.Value;
@@ -45,16 +54,42 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
             listener.Subscribe(new DriverListener(), name => name == SqlClientCommand && IsNeeded);
     }
 
-    /// <summary>Returns how the activities of Npgsql or MySqlConnector name an open connection. Null for other drivers.</summary>
-    public static Session? SessionOf(DbConnection? connection) =>
-        Array.Find(SessionIds, property => property?.DeclaringType!.IsInstanceOfType(connection) == true)?.GetValue(connection) is int id
-            ? new(id, connection!.DataSource, connection.ConnectionString) : null;
+    public static bool IsSqlClient(DbConnection? connection) => connection?.GetType().FullName == "Microsoft.Data.SqlClient.SqlConnection";
 
+    /// <summary>Returns Npgsql's name for the state of the connection's transaction, or null for another driver.</summary>
+    public static string? StatusOf(DbConnection? connection) =>
+        NpgsqlConnector?.DeclaringType!.IsInstanceOfType(connection) == true && NpgsqlConnector.GetValue(connection) is { } connector
+            ? NpgsqlStatus?.GetValue(connector)?.ToString() : null;
+
+    /// <summary>Lets the activities of Npgsql or MySqlConnector find a new transaction. Returns null for other drivers.</summary>
+    public static int? AddSession(EfTransaction transaction)
+    {
+        foreach (var property in SessionIds)
+        {
+            if (property?.DeclaringType!.IsInstanceOfType(transaction.Connection) != true || property.GetValue(transaction.Connection) is not int id)
+                continue;
+            lock (BySession)
+                BySession[id] = [.. FindLive(id), new(transaction)];
+            return id;
+        }
+        return null;
+    }
+
+    public static void RemoveSession(EfTransaction ended)
+    {
+        lock (BySession)
+        {
+            if (ended.Session is { } id && (BySession[id] = FindLive(id)) is [])
+                BySession.Remove(id);
+        }
+    }
+
+    // SqlClient 5 writes an anonymous type, and later versions a class with the same property.
+    [UnconditionalSuppressMessage("Trimming", "IL2075", Justification = "SqlClient marks the properties of its events as used.")]
     public void OnNext(KeyValuePair<string, object?> written)
     {
-        if (written.Key == SqlClientCommand && written.Value is IEnumerable<KeyValuePair<string, object>> details
-            && details.Select(detail => detail.Value).OfType<DbCommand>().FirstOrDefault() is { Transaction: { } transaction } && IsNeeded)
-            EfTransaction.OnRawStatement(open => open.Transaction == transaction);
+        if (written.Key == SqlClientCommand && IsNeeded && written.Value?.GetType().GetProperty("Command")?.GetValue(written.Value) is DbCommand command)
+            CallerLocks.Record(EfTransaction.Of(command.Transaction), Access.Read);
     }
 
     public void OnCompleted() { }
@@ -85,25 +120,32 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
         // MySqlConnector 2 omits the name of a server that the connection string gives as an IP address.
         var host = Tag("server.address") ?? Tag("net.peer.name") ?? Tag("net.peer.ip");
         var port = Tag("server.port") ?? Tag("net.peer.port");
-        EfTransaction.OnRawStatement(open => open.Session is { } session && session.Id == id && (host is null || session.IsOn(host, port)));
+        WeakReference<EfTransaction>[] candidates;
+        lock (BySession)
+            candidates = FindLive(id);
+        // The number alone does not identify a connection, because each server counts for itself.
+        var own = candidates.Select(each => each.TryGetTarget(out var transaction) ? transaction : null)
+            .FirstOrDefault(open => open is { IsOpen: true } && (host is null || IsOn(open.Connection!, host, port)));
+        own?.HasRunStatement = true;
+        CallerLocks.Record(own, Access.Read);
 
         string? Tag(string name) => command.GetTagItem(name)?.ToString();
     }
 
-    /// <summary>Identifies a connection. The id alone does not, because each server counts for itself.</summary>
-    public readonly record struct Session(int Id, string DataSource, string ConnectionString)
+    private static WeakReference<EfTransaction>[] FindLive(int id) =>
+        Array.FindAll(BySession.GetValueOrDefault(id, []), each => each.TryGetTarget(out var transaction) && !transaction.HasEnded);
+
+    /// <summary>Returns whether an activity's tags name the connection's server. The drivers omit a default port.</summary>
+    private static bool IsOn(DbConnection connection, string host, string? port)
     {
-        /// <summary>Returns whether an activity's tags name the connection's server. The drivers omit a default port.</summary>
-        public bool IsOn(string host, string? port)
-        {
-            if (DataSource.StartsWith("tcp://", StringComparison.Ordinal)) // Npgsql
-                return DataSource.Equals($"tcp://{host}:{port ?? "5432"}", StringComparison.OrdinalIgnoreCase);
-            if (Path.IsPathRooted(host)) // a Unix socket, or for Npgsql its folder
-                return DataSource.StartsWith(host, StringComparison.Ordinal);
-            // For MySqlConnector, DataSource lists all hosts, and has no port.
-            new DbConnectionStringBuilder { ConnectionString = ConnectionString }.TryGetValue("Port", out var setting);
-            return DataSource.Split(',', StringSplitOptions.TrimEntries).Contains(host, StringComparer.OrdinalIgnoreCase)
-                && (setting as string ?? "3306") == (port ?? "3306");
-        }
+        var source = connection.DataSource;
+        if (source.StartsWith("tcp://", StringComparison.Ordinal)) // Npgsql
+            return source.Equals($"tcp://{host}:{port ?? "5432"}", StringComparison.OrdinalIgnoreCase);
+        if (Path.IsPathRooted(host)) // a Unix socket, or for Npgsql its folder
+            return source.StartsWith(host, StringComparison.Ordinal);
+        // For MySqlConnector, DataSource lists all hosts, and has no port.
+        new DbConnectionStringBuilder { ConnectionString = connection.ConnectionString }.TryGetValue("Port", out var setting);
+        return source.Split(',', StringSplitOptions.TrimEntries).Contains(host, StringComparer.OrdinalIgnoreCase)
+            && (setting as string ?? "3306") == (port ?? "3306");
     }
 }

@@ -1,258 +1,204 @@
 namespace Pawl;
 
 /// <summary>
-/// The locks of one transaction. It keeps each exclusive lock whose handle is disposed before the transaction has
-/// ended, and finds the lost locks that must stop the commit. Thread-safe.
+/// The locks of one transaction. libpawl keeps, lends, confirms and releases them, and a subclass reports the commit
+/// and the end. Thread-safe.
 /// </summary>
-/// <remarks>
-/// An acquire in the same transaction gets a kept lock by using its owner, but only while no other handle is using
-/// that lock. Otherwise it waits in the store as a new owner, and is interrupted when the other handle is disposed.
-/// <see cref="AmbientTransaction"/> and <see cref="EfTransaction"/> report the commit and the end.
-/// </remarks>
-/// <param name="flow">Null if the transaction is an ambient one, which its code finds by itself.</param>
-internal sealed class TransactionLocks(TransactionFlow? flow)
+/// <remarks>Most transactions meet no lock, so the collections are created on demand.</remarks>
+internal abstract class TransactionLocks
 {
     private static readonly TimeSpan PollInterval = TimeSpan.FromMilliseconds(50);
 
-    // Guards the fields of all instances, because one handle can belong to several transactions. System.Transactions
-    // holds its own lock while it calls End, so no code may call a Transaction while it holds this one.
+    // System.Transactions holds its own lock while it calls End, so no code may call a Transaction while it holds this one.
     private static readonly Lock StateLock = new();
+    private static readonly Dictionary<(LockProvider, string), (TransactionLocks Transaction, LockHandle Handle)[]> ByKeptName = [];
 
-    // The open transactions that keep a lock. The array is replaced, so that every acquire can read it without a lock.
-    private static volatile TransactionLocks[] keeping = [];
-
-    private readonly TaskCompletionSource ended = new(TaskCreationOptions.RunContinuationsAsynchronously);
-
-    // The handles that are being acquired or are not yet disposed, with their owners. A new owner is null until its grant.
-    private readonly Dictionary<LockHandle, LockOwner?> inUse = [];
-    private readonly Dictionary<LockHandle, CancellationTokenSource> interrupts = [];
-
-    // The disposed handles whose release waits for the end of the transaction, and the latest one for each name.
-    private readonly List<LockHandle> kept = [];
-    private readonly Dictionary<(LockProvider, string), LockHandle> keptByName = [];
-
-    // A multi-key lock has one owner. So that it can re-enter any names that the transaction keeps, the first acquire of
-    // a name uses the owner of an earlier first acquire. Other owners can hold names outside this transaction.
-    private readonly HashSet<LockHandle> firstAcquires = [];
-    private readonly Dictionary<LockProvider, LockHandle> spareOwners = [];
-
-    // The first acquires under which a transaction of EF Core has not run a statement yet. It does not keep them.
-    private readonly HashSet<LockHandle> unused = [];
-
-    // The locks that are held around the transaction. Their loss stops the commit, but the transaction does not keep them.
-    private readonly HashSet<LockHandle> watched = [];
+    private Dictionary<LockProvider, TransactionPointer>? pointers;
+    private List<LockHandle>? kept;
+    private HashSet<(LockProvider, string)>? namesWithStatement;
+    private HashSet<LockHandle>? watched;
+    private TaskCompletionSource? ended;
     private Timer? poll;
+    private volatile bool hasEnded;
 
-    /// <summary>How an acquire in the transaction calls libpawl.</summary>
-    /// <param name="Owner">The owner to acquire as. Null creates a new owner.</param>
-    /// <param name="Reentered">The kept lock that the acquire re-enters, if any.</param>
-    /// <param name="Interrupt">Canceled when the acquire must stop waiting in the store and start again.</param>
-    public readonly record struct Attempt(LockOwner? Owner, LockHandle? Reentered, CancellationToken Interrupt);
+    public bool HasEnded => hasEnded;
+
+    /// <summary>Unlike <see cref="HasEnded"/>, it also looks for an end that no event has reported.</summary>
+    public virtual bool IsOpen => !hasEnded;
+
+    /// <summary>True if the transaction can run statements that pawl does not see.</summary>
+    public virtual bool HidesStatements => false;
+
+    /// <summary>The scope in which pawl has first seen the transaction.</summary>
+    public WorkScope? Origin { get; } = WorkScope.Current;
+
+    /// <summary>See <see cref="KeptLockEntry"/>.</summary>
+    public Task[] LastCallers { get; set; } = [];
 
     /// <summary>Completes once the transaction has committed or rolled back.</summary>
-    public Task Ended => ended.Task;
-
-    /// <summary>The code that continues a transaction of EF Core. Null for an ambient transaction.</summary>
-    public TransactionFlow? Flow => flow;
-
-    /// <summary>Returns the transactions of this process that keep one of the requested names.</summary>
-    public static TransactionLocks[] FindKeeping(LockProvider provider, LockRequest request)
+    public Task Ended
     {
-        if (keeping is [])
-            return [];
-        lock (StateLock)
-            return Array.FindAll(keeping, open => request.NameArray.Any(name => open.keptByName.ContainsKey((provider, name))));
-    }
-
-    /// <summary>
-    /// Returns the caller's transaction of EF Core if it keeps other names, whose owner the acquire should share. With
-    /// different owners, the transaction could not acquire these names together later.
-    /// </summary>
-    public static async ValueTask<TransactionLocks?> FindSharingOwnerAsync(LockHandle handle, bool blocking, CancellationToken cancellationToken)
-    {
-        if (!handle.Request.ProtectsTransaction || Array.Find(keeping, open => open.Flow?.MayIncludeCaller == true) is not { } found)
-            return null;
-        var noWait = new LockWait(handle.Provider, handle.Request, TimeSpan.Zero, blocking, cancellationToken);
-        return await found.IsContinuedByCallerAsync(handle, noWait).ConfigureAwait(false) ? found : null;
-    }
-
-    /// <summary>Returns whether this is a transaction of EF Core, and the caller of an acquire is continuing it.</summary>
-    public Task<bool> IsContinuedByCallerAsync(LockHandle handle, LockWait wait) =>
-        flow?.IncludesCallerAsync(handle, wait) ?? Task.FromResult(false);
-
-    /// <summary>Registers an acquire, which must end with <see cref="Add"/> or <see cref="Remove"/>.</summary>
-    /// <param name="handle">The handle that is about to start.</param>
-    /// <param name="owner">The owner that the caller has passed, or that of the lock that it re-enters.</param>
-    /// <exception cref="LockUsageException">The transaction keeps the requested names with different owners.</exception>
-    public Attempt BeginAcquire(LockHandle handle, LockOwner? owner)
-    {
-        lock (StateLock)
+        get
         {
-            // A semaphore's permit is never a re-entry.
-            var attempt = owner is null && handle.Request.Limit is null ? ChooseOwner(handle) : new(owner, null, default);
-            inUse[handle] = attempt.Owner;
-            return attempt;
+            lock (StateLock)
+                return hasEnded ? Task.CompletedTask : (ended ??= new(TaskCreationOptions.RunContinuationsAsynchronously)).Task;
         }
     }
 
-    /// <summary>Makes a held lock part of the transaction.</summary>
-    public void Add(LockHandle handle)
+    /// <summary>Returns the transactions of this process that keep one of the names.</summary>
+    public static TransactionLocks[] FindKeeping(LockProvider provider, IEnumerable<string> names)
+    {
+        lock (StateLock)
+            return ByKeptName.Count == 0 ? [] : [.. names.SelectMany(name => ByKeptName.GetValueOrDefault((provider, name), [])).Select(each => each.Transaction).Distinct()];
+    }
+
+    /// <summary>Returns a lost handle through which the transaction keeps one of the acquire's names.</summary>
+    public LockHandle? FindLost(LockHandle acquire)
+    {
+        LockHandle[] found;
+        lock (StateLock)
+        {
+            found = kept is null ? [] : [.. acquire.Keys.SelectMany(key => ByKeptName.GetValueOrDefault(key, []))
+                .Where(each => each.Transaction == this).Select(each => each.Handle)];
+        }
+        return Array.Find(found, handle => handle.IsLost);
+    }
+
+    /// <summary>Returns libpawl's transaction for one provider, or null if either of them has ended.</summary>
+    public TransactionPointer? PointerFor(LockProvider provider)
     {
         lock (StateLock)
         {
-            // The first call ends the acquire, and any later one reports a statement.
-            if (!interrupts.Remove(handle))
-                unused.Remove(handle);
-            if (!Ended.IsCompleted && handle.TryAttach(this))
-                inUse[handle] = handle.OwnerUnlessReleased;
+            if (hasEnded || provider.IsDisposed)
+                return null;
+            if (!(pointers ??= []).TryGetValue(provider, out var pointer) && (pointer = provider.Client.CreateTransaction()) is not null)
+                pointers[provider] = pointer;
+            return pointer;
         }
     }
 
-    /// <summary>Lets a loss of these locks stop the commit.</summary>
-    public void Watch(IEnumerable<LockHandle> handles)
+    /// <summary>Delays the release of a handle that is being disposed. Returns false if the transaction has ended.</summary>
+    /// <param name="handle">An exclusive lock.</param>
+    /// <param name="hasStatement">Whether the transaction has run a statement, or recorded a change, under that lock.</param>
+    public bool Keep(LockHandle handle, bool hasStatement)
     {
-        lock (StateLock)
-            watched.UnionWith(handles);
-    }
-
-    /// <summary>
-    /// Called when a handle is disposed or its acquire has failed. Keeps the lock if the commit depends on it, and
-    /// interrupts the acquires of this transaction that are waiting for it.
-    /// </summary>
-    public void Remove(LockHandle handle, bool isHeld)
-    {
-        CancellationTokenSource[] waiting = [];
+        if (!IsOpen)
+            return false;
         lock (StateLock)
         {
-            interrupts.Remove(handle);
-            inUse.Remove(handle);
-            var isFirstAcquire = firstAcquires.Remove(handle) || (flow is not null && !handle.HasGivenOwner);
-            if (unused.Remove(handle))
+            if (hasEnded)
+                return false;
+            var isKept = PointerFor(handle.Provider) is { } pointer && handle.KeepIn(pointer);
+            if (isKept)
+                (kept ??= []).Add(handle);
+            // Otherwise a loop that locks one name would grow this set.
+            if (isKept || handle.FindFailure() is null)
+                watched?.Remove(handle);
+            else
+                (watched ??= []).Add(handle);
+            foreach (var key in handle.Keys)
             {
-                // Another transaction or a minimum hold time can still hold the name, and its owner could then re-enter it.
-                if (isHeld && handle.HasGivenOwner)
-                    spareOwners.Remove(handle.Provider);
+                if (hasStatement)
+                    (namesWithStatement ??= []).Add(key);
+                if (isKept)
+                    ByKeptName[key] = [.. ByKeptName.GetValueOrDefault(key, []), (this, handle)];
             }
-            else if (isHeld && !Ended.IsCompleted && handle.Request.ProtectsTransaction && !IsRedundant(handle))
-            {
-                handle.KeepForTransaction();
-                if (kept is [])
-                    keeping = [.. keeping, this];
-                kept.Add(handle);
-                if (isFirstAcquire)
-                    spareOwners[handle.Provider] = handle;
-                foreach (var name in handle.Request.NameArray)
-                    keptByName[(handle.Provider, name)] = handle;
-            }
-            // After a failed acquire as a new owner, nothing has changed. Two waiters would interrupt each other forever.
-            if (isHeld || handle.HasGivenOwner)
-                waiting = [.. interrupts.Where(other => other.Key.SharesNameWith(handle) && FindKept(other.Key) is not []).Select(other => other.Value)];
         }
-        foreach (var interrupt in waiting)
-            interrupt.Cancel();
+        OnKept();
+        return true;
+    }
+
+    /// <summary>Returns whether the transaction has run a statement under one of the handle's names, which it keeps.</summary>
+    public bool HasStatementUnder(LockHandle handle)
+    {
+        lock (StateLock)
+            return namesWithStatement?.Overlaps(handle.Keys) == true;
+    }
+
+    /// <summary>Lets a loss of the lock stop the commit.</summary>
+    public void Watch(LockHandle handle)
+    {
+        lock (StateLock)
+        {
+            if (!hasEnded)
+                (watched ??= []).Add(handle);
+        }
+    }
+
+    /// <summary>Releases the kept locks, and waits a short time for the store. The transaction stays open.</summary>
+    public void Release()
+    {
+        Dictionary<LockProvider, TransactionPointer>? ending;
+        List<LockHandle>? handles;
+        lock (StateLock)
+        {
+            (ending, handles, pointers, kept, namesWithStatement, watched, LastCallers) = (pointers, kept, null, null, null, null, []);
+            foreach (var key in handles?.SelectMany(handle => handle.Keys) ?? [])
+            {
+                if (ByKeptName.Remove(key, out var all) && Array.FindAll(all, other => other.Transaction != this) is [_, ..] others)
+                    ByKeptName[key] = others;
+            }
+        }
+        foreach (var pointer in ending?.Values.AsEnumerable() ?? [])
+        {
+            _ = Native.pawl_transaction_end(pointer);
+            pointer.Dispose();
+        }
+        handles?.ForEach(handle => handle.DropReference());
     }
 
     /// <summary>Returns the reason why the transaction must not commit, or null if there is none.</summary>
-    public Exception? FindFailure()
+    protected Exception? FindFailure()
     {
-        LockHandle[] disposed, all;
+        if (pointers is null && watched is null)
+            return null;
+        LockHandle[] all;
+        PointerList open;
         lock (StateLock)
-            (disposed, all) = ([.. kept], [.. kept, .. inUse.Keys.Where(handle => handle.Request.ProtectsTransaction), .. watched]);
-        // The reply to a release shows a lock that was deleted since its last renewal. For a kept lock, that reply
-        // comes after the commit, so query the store now. If it does not reply, do not wait for it again.
-        foreach (var handle in disposed)
-        {
-            if (!handle.TryConfirm())
-                break;
-        }
+            (all, open) = ([.. kept ?? [], .. watched ?? []], new(kept is null ? [] : pointers!.Values));
+        // The reply to a release shows a lock that was deleted since its last renewal. For a kept lock, that reply comes
+        // after the commit, so query the store now. The handles then report what it has found.
+        using (open)
+            Array.ForEach(open.Pointers, pointer => _ = Native.pawl_transaction_confirm(pointer));
         return all.Select(handle => handle.FindFailure()).FirstOrDefault(failure => failure is not null);
     }
 
-    /// <summary>Polls for an end of the transaction that no event reports, until <see cref="End"/> is called.</summary>
-    public void PollUntil(Func<bool> isOver, Action end)
+    /// <summary>Called each time the transaction has kept a lock.</summary>
+    protected virtual void OnKept() { }
+
+    /// <summary>Polls for an end that no event reports. Returns false if that has begun before, or is not needed any more.</summary>
+    protected bool PollUntil(Func<bool> isOver)
     {
-        using var _ = ExecutionContext.SuppressFlow(); // the timer's thread must not count as working under the caller's locks
         lock (StateLock)
         {
-            if (!Ended.IsCompleted)
-                poll ??= new(Poll, null, PollInterval, PollInterval);
+            if (hasEnded || poll is not null)
+                return false;
+            using var _ = ExecutionContext.SuppressFlow(); // the timer's thread must not count as working under the caller's locks
+            poll = new(Poll, null, PollInterval, PollInterval);
+            return true;
         }
 
         void Poll(object? state)
         {
             if (isOver())
-                end();
+                End();
         }
     }
 
-    /// <summary>Releases the kept locks, and waits for the releases. Later calls do nothing.</summary>
-    public void End()
+    /// <summary>Call it after the commit or rollback. Later calls do nothing.</summary>
+    protected void End()
     {
-        LockHandle[] releasing;
         lock (StateLock)
         {
-            ended.TrySetResult();
+            if (hasEnded)
+                return;
+            hasEnded = true;
             poll?.Dispose();
-            flow?.End();
-            foreach (var handle in inUse.Keys)
-                handle.Detach(this);
-            releasing = [.. kept];
-            if (releasing is not [])
-                keeping = Array.FindAll(keeping, other => other != this);
-            inUse.Clear();
-            kept.Clear();
-            keptByName.Clear();
-            spareOwners.Clear();
-            watched.Clear();
         }
-        LockHandle.ReleaseKept(releasing);
+        Release();
+        OnEnded();
+        ended?.SetResult();
     }
 
-    private Attempt ChooseOwner(LockHandle handle)
-    {
-        var (request, found) = (handle.Request, FindKept(handle));
-        if (found is [])
-        {
-            // An owner that is in use would let its holder re-enter this lock.
-            var canShare = spareOwners.TryGetValue(handle.Provider, out var spare) && request.ProtectsTransaction
-                && spare.Request.Label == request.Label && !inUse.ContainsValue(spare.OwnerUnlessReleased);
-            firstAcquires.Add(handle);
-            if (flow is not null)
-                unused.Add(handle);
-            return new(canShare ? spare!.OwnerUnlessReleased : null, null, (interrupts[handle] = new()).Token);
-        }
-        if (flow is not null && !handle.Entered.Contains(this))
-            handle.Entered = [.. handle.Entered, this];
-        var owner = found[0].OwnerUnlessReleased;
-        if (found.Any(other => other.OwnerUnlessReleased != owner))
-        {
-            throw new LockUsageException($"Lock '{request}' would wait for itself: its transaction keeps its names with different"
-                + " owners. Acquire them together from the start, or give all of them the same Owner.")
-            {
-                LockName = request.ToString(),
-            };
-        }
-        // A minimum hold time rejects duplicates inside the transaction too. An explicit owner can have other holders.
-        var minHoldLeft = found.Max(other => other.MinHoldLeft);
-        var isInUse = found.Any(other => other.Request.Owner is not null && other.HoldCount > 1)
-            || inUse.Any(other => other.Value == owner && other.Key.SharesNameWith(handle) && !(request.Shared && other.Key.Request.Shared));
-        if (!isInUse && minHoldLeft <= TimeSpan.Zero)
-            return new(owner, found[0], default);
-        return new(null, null, (interrupts[handle] = minHoldLeft > TimeSpan.Zero ? new(minHoldLeft) : new()).Token);
-    }
-
-    private LockHandle[] FindKept(LockHandle handle) =>
-        [.. handle.Request.NameArray.Select(name => keptByName.GetValueOrDefault((handle.Provider, name))).OfType<LockHandle>()];
-
-    /// <summary>
-    /// Returns whether other handles of the same owner hold all of the handle's names until the transaction ends. Without
-    /// this check, a loop that acquires one name would add a hold with every pass.
-    /// </summary>
-    private bool IsRedundant(LockHandle handle)
-    {
-        var owner = handle.OwnerUnlessReleased;
-        return !handle.IsLost && handle.MinHoldLeft <= TimeSpan.Zero && handle.Request.NameArray.All(name =>
-            keptByName.GetValueOrDefault((handle.Provider, name))?.OwnerUnlessReleased == owner
-            || inUse.Any(other => other.Value == owner && other.Key.Protects(handle.Provider, name)));
-    }
+    protected abstract void OnEnded();
 }

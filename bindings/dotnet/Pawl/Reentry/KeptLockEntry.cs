@@ -1,0 +1,47 @@
+namespace Pawl;
+
+/// <summary>
+/// The rule for a lock that a transaction of EF Core keeps: an acquire enters it if its holder is calling that acquire, or
+/// is waiting for it. The holder is the method that has acquired the lock, and also the caller's <see cref="WorkScope"/>
+/// if this is its only open transaction. Each gets a frame without a lock, for which <see cref="ReentryWait"/> finds the proof.
+/// </summary>
+internal static class KeptLockEntry
+{
+    /// <summary>Called on the stack of the disposal, and not from an async method, because it changes the caller's flow.</summary>
+    public static void AddHolder(LockHandle handle, TransactionLocks transaction, WorkScope? scope)
+    {
+        object? awaiter = handle.Awaiter;
+        new ReentryFrame(transaction).JoinFlow(awaiter);
+        // While a scope is starting, the running task is that of the scope's caller.
+        if (scope is not null)
+            transaction.LastCallers = AwaitChain.CallersOf(awaiter ?? (scope.Holder is BlockingHolder ? null : RuntimeInternals.RunningTask));
+    }
+
+    /// <summary>
+    /// Waits until the caller is proven to work for a holder of the transaction's locks. Returns false at once if it has no
+    /// such holder, and otherwise at the timeout or at the transaction's end.
+    /// </summary>
+    public static Task<bool> WaitAsync(TransactionLocks transaction, LockWait wait)
+    {
+        var method = AsyncFlow.Frames.FirstOrDefault(frame => frame.Transaction == transaction);
+        List<ReentryFrame> frames = method is null ? [] : [method];
+        if (WorkScope.FindTransactions() is ([var only], { } scope) && only == transaction)
+            frames.Add(new(transaction) { Scope = scope });
+        // The work of BindToScope and of a leader is unknown. So if no caller of the last holder is left, such a scope
+        // lends its lock: after a blocking holder, only to the flow of that holder.
+        var isLent = () => frames is [.., { Scope.Holder: null, Holder: null }] && (method is not null || transaction.LastCallers is not []);
+        return frames is [] ? Task.FromResult(false) : ReentryWait.UntilOneIsWaitingAsync(frames, isLent, wait);
+    }
+
+    /// <summary>
+    /// Returns the holder of a scope's frame: the innermost caller of the last holder that is still running, and otherwise the
+    /// scope's work. If the whole scope counted at once, a parallel job without a transaction would enter, and read old data.
+    /// </summary>
+    public static object? HolderOf(WorkScope scope, TransactionLocks transaction)
+    {
+        // WaitAsync and WhenAny can end before the tasks inside them, and an iterator that has yielded waits for its consumer.
+        var callers = transaction.LastCallers;
+        return callers.Skip(Array.FindLastIndex(callers, task => task.IsCompleted) + 1).FirstOrDefault(task => !RuntimeInternals.HasYielded(task))
+            ?? scope.Holder;
+    }
+}
