@@ -318,9 +318,11 @@ class Acquirer:
             return not is_abandoned(transaction.holders.get(self.request, self.flow))
         flows = [flow for flow in _acquirers.get() if flow in transaction.holders]
         if has_returned(transaction.last_acquirer):
-            if self.flow in transaction.callers:
+            # Only the innermost counts. An outer one can await other jobs with their own sessions.
+            caller = next((each for each in transaction.callers if not has_returned(each)), None)
+            if self.flow == caller:
                 return True
-            flows += transaction.callers
+            flows.append(caller)
         return any(task and _awaiting.is_awaited_by(task) for task in map(future_of, flows))
 
     def find_users(self, is_unseen: bool) -> list[Base]:
