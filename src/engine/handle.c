@@ -61,6 +61,8 @@ void pawli_handle_unref(struct pawl_lock *lock)
     pawli_wakeup_close(atomic_load(&lock->wakeup));
     free(lock->failure.detail);
     free(lock->multi_key.fsm);
+    free(lock->take_over);
+    free(lock->owner);
     pawli_turns_finish(lock);
     for (size_t i = 0; i < lock->n_parts; i++)
         pawli_part_unref(lock->parts[i]);
@@ -688,8 +690,8 @@ static void end_acquire(struct pawl_lock *lock, int result, const char *detail)
     }
     count_acquire(lock, result);
     pawli_turns_finish(lock);
-    if (lock->acquire.min_hold_ms > 0)
-        lock->acquire.ended_ns = pawli_boot_ns();
+    if (lock->parts[0]->hold.min_hold_ms > 0)
+        lock->acquire.min_hold_end_ns = pawli_after_ns(lock->parts[0]->hold.min_hold_ms);
     if (result != 0 && lock->n_granted > 0 && !atomic_load(&lock->released)) {
         fail_after_release(lock, result, detail);
         return;
@@ -1020,7 +1022,7 @@ static int replace_part(struct pawl_lock *lock, size_t index)
     if (part == NULL)
         return PAWL_ENOMEM;
     part->hold.name = pawli_name_ref(old->hold.name);
-    part->owner = old->turn.is_nested ? old->owner : lock->owner;
+    part->owner = old->turn.is_nested || lock->owner == NULL ? old->owner : *lock->owner;
     part->turn.is_nested = old->turn.is_nested;
     if (pawli_random_id(part->hold.id) < 0) {
         pawli_part_unref(part);
@@ -1166,29 +1168,34 @@ static void insert_part(struct pawl_lock *lock, struct pawli_part *part)
 }
 
 /* Sets the part's owner and its random hold id. If the handle has no owner yet, creates one. */
-static int identify_part(struct pawli_part *part)
+static int identify_part(struct pawli_part *part, const struct pawl_owner *owner)
 {
-    struct pawl_owner *owner = &part->handle->owner;
-    int rc = owner->text[0] == '\0' ? pawli_random_two_ids(owner->text, part->hold.id)
-                                    : pawli_random_id(part->hold.id);
+    if (owner == NULL && part->handle->n_parts == 0)
+        return pawli_random_two_ids(part->owner.text, part->hold.id);
+    part->owner = owner != NULL ? *owner : part->handle->parts[0]->owner;
+    return pawli_random_id(part->hold.id);
+}
 
-    part->owner = *owner;
-    return rc;
+/* Returns the owner for an acquire's further names, or NULL if it needs a new one. */
+static const struct pawl_owner *owner_from(const struct pawl_lock_options *opts)
+{
+    if (opts->owner != NULL || opts->n_outer == 0)
+        return opts->owner;
+    return opts->outer[0]->owner != NULL ? opts->outer[0]->owner : &opts->outer[0]->parts[0]->owner;
 }
 
 static int add_part(struct pawl_lock *lock, const char *name, const struct pawl_lock_options *opts,
                     const struct pawli_hold *hold)
 {
     struct pawl_client *client = lock->client;
-    struct pawli_part *part =
-        part_new(lock, hold, opts->grace_ms, lock->inherits_owner ? &lock->owner : opts->owner);
+    struct pawli_part *part = part_new(lock, hold, opts->grace_ms, owner_from(opts));
     int rc;
 
     if (part == NULL)
         return pawli_fail(PAWL_ENOMEM, "out of memory");
     rc = pawli_name_new(client->opts.prefix, name, name == NULL ? 0 : strlen(name),
                         &part->hold.name);
-    if (rc == 0 && identify_part(part) < 0)
+    if (rc == 0 && identify_part(part, owner_from(opts)) < 0)
         rc = pawli_fail(PAWL_ESYSTEM, "getrandom() failed");
     if (rc < 0)
         pawli_part_unref(part);
@@ -1213,10 +1220,7 @@ int pawli_handle_new(struct pawl_client *client, const char *const *names, size_
     lock->release.timer.fire = on_release_timer;
     lock->acquire.started_ns = hold.started_ns;
     lock->acquire.max_hold_ms = opts->max_hold_ms;
-    lock->acquire.min_hold_ms = opts->min_hold_ms;
     lock->inherits_owner = opts->owner == NULL && opts->n_outer > 0;
-    if (lock->inherits_owner || opts->owner != NULL)
-        lock->owner = lock->inherits_owner ? opts->outer[0]->owner : *opts->owner;
     lock->events = (struct pawli_events){ .thread = &client->event_thread,
                                           .lock = lock,
                                           .cb = opts->on_event,

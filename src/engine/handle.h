@@ -20,23 +20,24 @@
 
 struct pawl_lock {
     atomic_uint refs;
+    atomic_uint n_claims; /* see transaction.h */
     struct pawl_client *client;
     /* The release or detach has begun. Only the thread that sets this flag starts release_op, so a
      * handle cannot be released twice. */
     atomic_bool released;
     /* The application has released or detached the handle, although transactions may keep it. */
     atomic_bool has_ended;
-    atomic_uint n_claims;                /* see transaction.h */
-    atomic_bool goes_on_working;         /* a transaction keeps it with PAWL_KEEP_WORKING */
-    struct pawli_operation take_over_op; /* the application's release of such a handle */
-    /* The owner for the names that the handle neither re-enters nor gets from a transaction. */
-    struct pawl_owner owner;
-    bool inherits_owner;                /* it is that of an outer handle */
-    _Atomic struct pawli_wakeup wakeup; /* the descriptor of pawl_lock_fd(), or PAWLI_NO_WAKEUP */
+    atomic_bool goes_on_working; /* a transaction keeps it with PAWL_KEEP_WORKING */
     /* pawl_lock_keep() was called. Only the thread that sets this flag posts keep_task. */
     atomic_bool is_kept;
+    bool has_default_lease;                    /* the application has not chosen the lease */
+    bool inherits_owner;                       /* `owner` is that of an outer handle */
+    struct pawli_take_over *_Atomic take_over; /* set once a transaction keeps the handle */
+    /* The owner for the names that the handle neither re-enters nor gets from a transaction.
+     * NULL if it can do neither, so that all of its parts have that owner. */
+    struct pawl_owner *owner;
+    _Atomic struct pawli_wakeup wakeup; /* the descriptor of pawl_lock_fd(), or PAWLI_NO_WAKEUP */
     struct pawli_task keep_task;
-    bool has_default_lease; /* the application has not chosen the lease */
     struct pawli_events events;
     struct pawli_operation acquire_op;
     struct pawli_operation release_op; /* embedded, so that releasing needs no memory */
@@ -48,9 +49,8 @@ struct pawl_lock {
         bool has_waited;    /* the acquire had to wait, and is already counted in stats.waits */
         bool has_restarted; /* it has released a grant whose minimum hold could not be stored */
         int64_t started_ns;
-        int64_t ended_ns;    /* set only with a minimum hold time */
-        int64_t max_hold_ms; /* the maximum hold time that the caller requested */
-        int64_t min_hold_ms;
+        int64_t min_hold_end_ns; /* 0 without a minimum hold time */
+        int64_t max_hold_ms;     /* the maximum hold time that the caller requested */
     } acquire;
     /* Until the acquire ends, references to the transactions whose kept locks it may enter. */
     struct pawl_transaction **transactions;

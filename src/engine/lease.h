@@ -44,6 +44,7 @@ enum pawli_hold_state {
 /* One lock name of one handle. */
 struct pawli_part {
     atomic_uint refs;
+    atomic_bool delivered; /* the user has received the handle */
     struct pawl_client *client;
     struct pawl_owner owner;
     /* The handle that gets this part's results. The pointer is not a counted reference: it is valid
@@ -58,7 +59,6 @@ struct pawli_part {
      * sent no request, it is a counted reference to the part of an earlier acquire. */
     struct pawli_part *stored;
     _Atomic int64_t lease_ms; /* the lease in effect, which can differ from the requested one */
-    atomic_bool delivered;    /* the user has received the handle */
 
     /* Only the thread that runs the event loop may use the remaining members. */
     int64_t requested_ms; /* the lease that the acquire or the last extend asked for */
@@ -74,8 +74,8 @@ struct pawli_part {
         void (*resume)(struct pawli_part *part, int result);
         bool is_nested; /* an outer handle has the name, so the acquire needs no turn */
         bool is_taken;
-        struct pawli_lease *entered; /* a reference to the kept lease, once the turn is taken */
         bool is_listed;              /* in client->turns */
+        struct pawli_lease *entered; /* a reference to the kept lease, once the turn is taken */
         struct pawli_map_node node;
         struct pawli_timer timer;
         struct pawli_list user_link; /* in lease->turn.users */

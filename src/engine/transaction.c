@@ -50,6 +50,12 @@ struct wait {
     bool has_released; /* it has asked the store for a release */
 };
 
+/* The application's release of a kept handle. It is allocated early, so that it cannot fail. */
+struct pawli_take_over {
+    struct pawli_operation op;
+    struct pawl_lock *lock;
+};
+
 struct transaction {
     struct pawl_transaction base;
     struct wait end;
@@ -151,10 +157,22 @@ static void on_kept(struct pawli_task *task)
 static void apply_min_hold(const struct pawl_lock *lock)
 {
     const struct pawli_part *part = lock->parts[0];
-    int64_t end_ns = lock->acquire.ended_ns + lock->acquire.min_hold_ms * PAWLI_NS_PER_MS;
+    int64_t end_ns = lock->acquire.min_hold_end_ns;
 
-    if (lock->acquire.min_hold_ms > 0 && end_ns > part->lease->turn.min_hold_end_ns)
+    if (end_ns > part->lease->turn.min_hold_end_ns)
         part->lease->turn.min_hold_end_ns = end_ns;
+}
+
+static bool prepare_take_over(struct pawl_lock *lock)
+{
+    struct pawli_take_over *created = calloc(1, sizeof *created), *earlier = NULL;
+
+    if (created == NULL)
+        return false;
+    created->lock = lock;
+    if (!atomic_compare_exchange_strong(&lock->take_over, &earlier, created))
+        free(created);
+    return true;
 }
 
 int pawli_transaction_keep(struct pawl_transaction *transaction, struct pawl_lock *lock,
@@ -164,7 +182,7 @@ int pawli_transaction_keep(struct pawl_transaction *transaction, struct pawl_loc
     struct wakeup *wakeup = malloc(sizeof *wakeup);
     int rc = PAWL_ENOMEM;
 
-    if (claim != NULL && wakeup != NULL) {
+    if (claim != NULL && wakeup != NULL && prepare_take_over(lock)) {
         claim->lock = lock;
         for (size_t i = 0; i < lock->n_parts; i++)
             lock->parts[i]->lease->turn.was_kept = true;
@@ -191,19 +209,19 @@ int pawli_transaction_keep(struct pawl_transaction *transaction, struct pawl_loc
 
 static void take_over(struct pawli_task *task)
 {
-    struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawl_lock, take_over_op.start);
+    struct pawl_lock *lock = PAWLI_CONTAINER(task, struct pawli_take_over, op.start)->lock;
     int result = PAWL_STILL_HELD;
 
     wake_waiters(lock, NULL);
     for (size_t i = 0; i < lock->n_parts; i++)
         if (pawli_lease_loss(lock->parts[i]->lease) != 0)
             result = pawli_lease_loss(lock->parts[i]->lease);
-    pawli_operation_end(&lock->take_over_op, result, NULL);
+    pawli_operation_end(&lock->take_over->op, result, NULL);
 }
 
 static void take_over_cleanup(struct pawli_operation *op)
 {
-    pawli_handle_unref(PAWLI_CONTAINER(op, struct pawl_lock, take_over_op));
+    pawli_handle_unref(PAWLI_CONTAINER(op, struct pawli_take_over, op)->lock);
 }
 
 struct pawli_operation *pawli_transaction_release_op(struct pawl_lock *lock)
@@ -214,9 +232,9 @@ struct pawli_operation *pawli_transaction_release_op(struct pawl_lock *lock)
         return pawli_handle_release_op(lock, false);
     if (!lock->goes_on_working)
         pawli_handle_keep(lock);
-    pawli_operation_init(&pawli_handle_ref(lock)->take_over_op, lock->client, take_over,
+    pawli_operation_init(&pawli_handle_ref(lock)->take_over->op, lock->client, take_over,
                          take_over_cleanup);
-    return &lock->take_over_op;
+    return &lock->take_over->op;
 }
 
 /* ---- Waiting for the store ---- */

@@ -56,6 +56,12 @@ static void reenter_names_of(const struct pawl_lock *outer, struct pawl_lock *lo
 
 int pawli_turns_prepare(struct pawl_lock *lock, const struct pawl_lock_options *opts)
 {
+    if (opts->n_outer == 0 && opts->n_transactions == 0)
+        return 0;
+    lock->owner = malloc(sizeof *lock->owner);
+    if (lock->owner == NULL)
+        return pawli_fail(PAWL_ENOMEM, "out of memory");
+    *lock->owner = lock->parts[0]->owner;
     for (size_t i = 0; i < opts->n_outer; i++)
         reenter_names_of(opts->outer[i], lock);
     /* Each acquire of a semaphore takes its own permit. */
