@@ -345,7 +345,7 @@ public sealed class AmbientTransactionTests : IDisposable
             Assert.True(IsHeld());
             scope.Complete();
         }
-        Assert.Empty(log.Entries);
+        Assert.All(log.Entries, entry => Assert.StartsWith("memory://", entry.Text)); // the first client of a process logs that
     }
 
     [Fact]
