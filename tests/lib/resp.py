@@ -12,7 +12,7 @@ class Client:
     """One connection: command() sends and reads one reply, send() and read() do these separately.
     Bulk strings are returned as bytes, integers as int, arrays as lists, nil as None."""
 
-    def __init__(self, address, timeout=10, context=None, server_hostname=None):
+    def __init__(self, address, timeout=60, context=None, server_hostname=None):
         """address: the path of a unix socket, or (host, port); context: an ssl.SSLContext."""
         if isinstance(address, (str, bytes)):
             self.sock = socket.socket(socket.AF_UNIX)

@@ -111,10 +111,12 @@ def evict_everything(server):
 
 
 def flush_and_disconnect(server):
-    """Redis 7.4 and later never count this flush."""
-    server("EVAL", "for i = 1, 300000 do redis.call('SET', '{k}' .. i, i) end", 1, "k")
+    """Redis 7.4 and later never count a flush whose client disconnects before it is complete."""
+    server("EVAL", "for i = 1, 20000 do redis.call('SET', '{k}' .. i, i) end", 1, "k")
     with server.client() as connection:
+        server.pause()  # it then finds the end of the connection right behind the command
         connection.send("FLUSHALL")
+    server.resume()
     await_true(lambda: server("DBSIZE") < 100, "the flush")
 
 
