@@ -3,6 +3,8 @@
 import re
 import time
 
+import pytest
+
 import redis_format
 import waiting_harness as harness
 from waiting_harness import FULL, SLOW
@@ -30,6 +32,7 @@ class Scale(harness.Case):
         scripts = after["evalsha"] - before["evalsha"]
         self.assertLess(scripts, 6 * 5 * seconds * SLOW)
 
+    @pytest.mark.overload  # the server must serve the crowd and still renew leases of 1.5 s
     def test_waiters_on_many_locks(self):
         n = 10000 if FULL else 2000
         holder, waiter = self.actor(), self.actor()
