@@ -10,6 +10,7 @@ import contextvars
 import os
 import re
 import time
+import weakref
 from collections.abc import Callable, Hashable, Iterator
 from typing import Any
 
@@ -27,7 +28,6 @@ class Usage:
     """What the code under one hold has done with databases.
 
     Attributes:
-        hold: None once its holder has released it.
         transactions: Those that have run a statement or recorded a change, and may still be open.
         entered: The transactions whose kept lock the hold has entered, and that had run a
             statement under that name.
@@ -38,11 +38,17 @@ class Usage:
     is_block_of_caller: Callable[[], bool] | None = None
 
     def __init__(self, hold: Any) -> None:
-        self.hold = hold
+        # The reference is weak, because a program can drop a lost handle without releasing it.
+        self._hold: Callable[[], Any] = weakref.ref(hold, lambda _: self.end())
         self.started_at = time.monotonic()
         self.transactions: list[Transaction] = []
         self.entered: list[Transaction] = []
         self._task = task_key(current_task())
+
+    @property
+    def hold(self) -> Any:
+        """None once its holder has released it."""
+        return self._hold()
 
     def enclose_caller(self) -> None:
         """Make the calling code run under the lock."""
@@ -61,7 +67,7 @@ class Usage:
         return self._task == task_key(current_task())
 
     def end(self) -> None:
-        self.hold = self.is_block_of_caller = None
+        self._hold, self.is_block_of_caller = lambda: None, None
         held.discard(self)
 
 

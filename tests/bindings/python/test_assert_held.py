@@ -20,9 +20,14 @@ def server():
 
 
 @pytest.fixture
-def client(server, request):
-    """Its prefix would break SQL or a driver's placeholders, were names not encoded."""
-    with pawl.Client(server.url, prefix=f"{request.node.name}'%s\\:订单 ;", wait=30) as client:
+def prefix(request):
+    """It would break SQL or a driver's placeholders, were names not encoded."""
+    return f"{request.node.name}'%s\\:订单 ;"
+
+
+@pytest.fixture
+def client(server, prefix):
+    with pawl.Client(server.url, prefix=prefix, wait=30) as client:
         yield client
 
 
@@ -148,14 +153,16 @@ async def sqlalchemy_transaction(url):
 @pytest.mark.parametrize(
     "begin", [asyncpg_transaction, psycopg_transaction, sqlalchemy_transaction]
 )
-def test_asynchronous_drivers(server, client, begin):
+def test_asynchronous_drivers(server, client, prefix, begin):
     async def main():
         async with begin(server.url) as connection:
             async with client.lock("a") as handle:
                 with pytest.raises(pawl.UsageError, match="assert_held_async"):
                     handle.assert_held(connection)
                 await handle.assert_held_async(connection)
-            assert not await asyncio.to_thread(is_free, client, "a")
+            # Through the same client, the try would enter the lock that SQLAlchemy keeps.
+            with pawl.Client(server.url, prefix=prefix) as rival:
+                assert not await asyncio.to_thread(is_free, rival, "a")
         with pytest.raises(pawl.LockLost, match="does not see its grant"):
             async with client.lock("a") as handle, begin(server.url) as connection:
                 delete_grant(server, handle.token)

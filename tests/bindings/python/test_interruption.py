@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import contextvars
 import gc
+import importlib
 import itertools
 import logging
 import queue
@@ -425,6 +426,8 @@ def test_pending_calls_fail_if_the_dispatch_thread_dies(client, redis, monkeypat
 
 
 def test_unreferenced_handle_lives_until_it_is_released_or_lost(client, redis):
+    with contextlib.suppress(ImportError):
+        importlib.import_module("sqlalchemy")  # pawl then also records what runs under each lock
     released = weakref.ref(client.lock("a").try_acquire())
     lost = weakref.ref(asyncio.run(client.lock("b", lease=2).acquire_async()))
     gc.collect()
