@@ -1,3 +1,4 @@
+using System.Diagnostics;
 using System.Transactions;
 using Microsoft.EntityFrameworkCore;
 using Microsoft.EntityFrameworkCore.Diagnostics;
@@ -105,6 +106,56 @@ public sealed partial class EfTransactionScenarios
             await ReserveAsync(db);
         }
     });
+
+    [Theory(Explicit = true), InlineData(false), InlineData(true)]
+    public Task AParallelJobOfTheScopeWaitsAfterABlockingHelper(bool blocking) => locks.RunInScopeAsync(async () =>
+    {
+        TaskCompletionSource kept = new(TaskCreationOptions.RunContinuationsAsynchronously);
+        var second = SellLaterAsync();
+        await Task.WhenAll(second, OutsideScopeAsync(async shop =>
+        {
+            await Task.Delay(Short); // until the scope awaits both jobs
+            Reserve(shop);
+            kept.SetResult();
+            await AssertWaitsAsync(second);
+        }));
+        Assert.Equal(Stock - 2, (await db.Items.SingleAsync()).Stock);
+
+        async Task SellLaterAsync()
+        {
+            await kept.Task;
+            if (blocking)
+                Reserve(db);
+            else
+                await ReserveAsync(db);
+        }
+    });
+
+    [Fact(Explicit = true)]
+    public async Task BlockingBackgroundTasksWaitWhileTheHolderComputes()
+    {
+        var started = 0;
+        Task[] background = [];
+        await InTransactionAsync(async shop =>
+        {
+            await ReserveAsync(shop);
+            background = [LockLaterAsync(), LockLaterAsync()];
+            for (var watch = new Stopwatch(); watch.Elapsed < Short; Thread.SpinWait(1000))
+            {
+                if (Volatile.Read(ref started) == 2)
+                    watch.Start();
+            }
+            await AssertWaitsAsync(background);
+        });
+        await Task.WhenAll(background);
+
+        async Task LockLaterAsync()
+        {
+            await Task.Delay(Short);
+            Interlocked.Increment(ref started);
+            locks.Acquire("k").Dispose();
+        }
+    }
 
     [Fact(Explicit = true)]
     public Task OutsideAScopeOnlyTheAcquiringMethodEnters() => OutsideScopeAsync(async shop =>

@@ -89,7 +89,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
     private static async Task AssertWaitsAsync(params Task[] tasks)
     {
         await Task.Delay(2 * Short); // lets a wrong entry happen
-        Assert.DoesNotContain(tasks, task => task.IsCompleted);
+        Assert.All(tasks, task => Assert.False(task.IsCompleted, $"{task.Status} {task.Exception}"));
     }
 
     private Task ReserveAsync(Shop shop) => locks.RunAsync("k", _ => SellAsync(shop));
@@ -390,7 +390,7 @@ public sealed partial class EfTransactionScenarios : IDisposable
 
         async Task SellLaterAsync(bool blocking)
         {
-            await Task.Yield();
+            await Task.Delay(Short); // a holder that is still running could be mistaken for the caller of a blocking acquire
             await using var own = new Shop(Options);
             if (blocking)
                 Reserve(own);

@@ -4,7 +4,8 @@ namespace Pawl;
 /// <param name="IsIdle">It runs no code, and waits only for an event such as a timer or I/O, or for a thread.</param>
 /// <param name="Running">A thread is running it: the task, or the type of the method's state machine.</param>
 /// <param name="Awaited">It is suspended until this task or async method ends.</param>
-internal readonly record struct TaskState(bool IsIdle = false, object? Running = null, object? Awaited = null)
+/// <param name="IsFork">It is a <c>Task.WhenAll</c>, whose tasks are unknown.</param>
+internal readonly record struct TaskState(bool IsIdle = false, object? Running = null, object? Awaited = null, bool IsFork = false)
 {
     public static TaskState Idle => new(IsIdle: true);
     public static TaskState Unknown => default;

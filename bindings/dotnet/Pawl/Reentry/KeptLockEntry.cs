@@ -30,7 +30,10 @@ internal static class KeptLockEntry
         // The work of BindToScope and of a leader is unknown. So if no caller of the last holder is left, such a scope
         // lends its lock: after a blocking holder, only to the flow of that holder.
         var isLent = () => frames is [.., { Scope.Holder: null, Holder: null }] && (method is not null || transaction.LastCallers is not []);
-        return frames is [] ? Task.FromResult(false) : ReentryWait.UntilOneIsWaitingAsync(frames, isLent, wait);
+        // .NET does not tell which async method has called a blocking helper. If the scope awaits parallel jobs, the caller
+        // may be another job than the one with the transaction.
+        var mayBeOtherJob = () => method is null && transaction.LastCallers is [] && AwaitChain.FindInnermostState(frames[0].Holder).IsFork;
+        return frames is [] ? Task.FromResult(false) : ReentryWait.UntilOneIsWaitingAsync(frames, isLent, mayBeOtherJob, wait);
     }
 
     /// <summary>

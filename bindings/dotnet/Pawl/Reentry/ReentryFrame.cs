@@ -45,7 +45,7 @@ internal sealed class ReentryFrame
     }
 
     /// <summary>Creates a frame without a lock, for a holder of the locks that the transaction keeps.</summary>
-    public ReentryFrame(TransactionLocks transaction) => (root, Transaction) = (this, transaction);
+    public ReentryFrame(TransactionLocks transaction) => (root, Transaction, waiters) = (this, transaction, transaction.Waiters);
 
     /// <summary>See <see cref="KeptLockEntry"/>. Null in the frame of a lock.</summary>
     public TransactionLocks? Transaction { get; }

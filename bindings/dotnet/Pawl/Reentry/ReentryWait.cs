@@ -81,10 +81,10 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
     }
 
     /// <summary>
-    /// For frames without a lock, returns whether one of their holders calls the acquire or waits for it, or
-    /// <paramref name="isLent"/> is true. libpawl admits one handle at a time, so a wait that can end early is enough.
+    /// For frames without a lock, returns whether one of their holders calls the acquire or waits for it, beyond doubt,
+    /// or <paramref name="isLent"/> is true. libpawl admits one handle at a time, so a wait that can end early is enough.
     /// </summary>
-    public static Task<bool> UntilOneIsWaitingAsync(List<ReentryFrame> frames, Func<bool> isLent, LockWait limit)
+    public static Task<bool> UntilOneIsWaitingAsync(List<ReentryFrame> frames, Func<bool> isLent, Func<bool> isInDoubt, LockWait limit)
     {
         var waits = frames.ConvertAll(frame => new ReentryWait(frame, limit.Remaining, limit.Blocking, limit.CancellationToken) { working = frame });
         if (limit.Blocking && waits.Exists(wait => wait.IsCalledByBlockingHolder))
@@ -94,7 +94,7 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
         waits.ForEach(wait => wait.ownTask = proof);
         return proof;
 
-        async Task<bool> ProveAsync() => await waits[0].UntilAsync(() => isLent() || waits.Exists(IsWaiting)).ConfigureAwait(false);
+        async Task<bool> ProveAsync() => await waits[0].UntilAsync(() => isLent() || (waits.Exists(IsWaiting) && !isInDoubt())).ConfigureAwait(false);
 
         bool IsWaiting(ReentryWait wait) => wait.Holder is { } holder and not Task { IsCompleted: true }
             && (AwaitChain.IsAwaited(limit.Blocking ? wait.guess!.CallingTask : wait.ownTask, holder) || wait.IsAwaited());

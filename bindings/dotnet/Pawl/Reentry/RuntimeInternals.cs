@@ -142,7 +142,7 @@ internal static class RuntimeInternals
         _ when NameOf(node) == "ValueTaskSourceAsTask"
             => Read(node, "_source") is { } source ? new(Awaited: source) : TaskState.Idle,
         // A Task.WhenAll and a Task.Run of an async method do not refer to the tasks that they wait for.
-        _ => Resolve(node) is null || CanEndEarly(node) ? TaskState.Idle : TaskState.Unknown,
+        _ => Resolve(node) is null || CanEndEarly(node) ? TaskState.Idle : new(IsFork: IsFork(node)),
     };
 
     /// <summary>Returns whether the task is that of an async iterator that is suspended at a <c>yield return</c>.</summary>

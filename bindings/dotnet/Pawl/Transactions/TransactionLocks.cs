@@ -35,6 +35,9 @@ internal abstract class TransactionLocks
     /// <summary>See <see cref="KeptLockEntry"/>.</summary>
     public Task[] LastCallers { get; set; } = [];
 
+    /// <summary>The acquires that wait to enter a kept lock. A thread that is blocked in one is not waiting for another.</summary>
+    public ReentryWaiters Waiters => LazyInitializer.EnsureInitialized(ref field!, () => new());
+
     /// <summary>Completes once the transaction has committed or rolled back.</summary>
     public Task Ended
     {
