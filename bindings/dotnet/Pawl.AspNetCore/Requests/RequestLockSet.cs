@@ -54,7 +54,7 @@ internal sealed class RequestLockSet : LockSet
         Enter();
     }
 
-    public WorkScope Work { get; } = WorkScope.Begin(isRequest: true);
+    public override WorkScope Work { get; } = WorkScope.CreateForRequest();
 
     public override bool HasReportedLoss => !HasUnreportedLoss;
 

@@ -34,7 +34,7 @@ internal static class AsyncFlow
     /// request only keeps, and for that of a scope, those are all of its threads.
     /// </summary>
     public static IEnumerable<Thread> ThreadsOf(ReentryFrame frame) => workers
-        .Where(worker => frame.Scope is { } scope ? worker.Scope?.IsWithin(scope) == true
+        .Where(worker => frame.Scope is { } scope ? (worker.Scope ?? worker.LockSet?.Work)?.IsWithin(scope) == true
             : frame.IsKept ? worker.LockSet?.Request == frame.LockSet : Contains(worker.Flow, frame))
         .Select(worker => worker.Thread);
 

@@ -11,7 +11,7 @@ internal sealed class WorkScope
     private readonly WorkScope? outer;
 
     // The following fields are guarded by lock (this).
-    private HashSet<TransactionLocks>? open;
+    private List<TransactionLocks>? open;
     private HashSet<LockHandle>? waiting;
     private int nextCleanup = 2;
 
@@ -25,7 +25,8 @@ internal sealed class WorkScope
     }
 
     /// <summary>The caller's innermost scope. For a background task, it may have ended.</summary>
-    public static WorkScope? Current => Ambient.Value;
+    /// <remarks>A request's scope is found through its lock set, because a second <c>AsyncLocal</c> would slow every request.</remarks>
+    public static WorkScope? Current => Ambient.Value ?? LockSet.Current?.Work;
 
     /// <summary>The thread that starts the work, and then the work's task. Null if the scope was declared without its work.</summary>
     public object? Holder { get; set; }
@@ -36,7 +37,12 @@ internal sealed class WorkScope
     public WorkScope? Request { get; }
 
     /// <summary>Begins a scope in the calling method, and in all code that it calls or starts.</summary>
-    public static WorkScope Begin(bool isRequest = false) => Ambient.Value = new(isRequest ? null : Current, isRequest);
+    public static WorkScope Begin() => Ambient.Value = new(Current, isRequest: false);
+
+    public static WorkScope CreateForRequest() => new(outer: null, isRequest: true);
+
+    /// <summary>Call it before the set becomes the current one. Any set but that of a request leaves the caller in its scope.</summary>
+    public static void OnEntering(LockSet locks) => Ambient.Value = locks.Work is null ? Current : null;
 
     public static async Task<T> RunAsync<T>(Func<Task<T>> work)
     {
@@ -113,10 +119,11 @@ internal sealed class WorkScope
     {
         lock (this)
         {
-            if (!(open ??= []).Add(transaction))
+            if ((open ??= new(capacity: 1)).Contains(transaction))
                 return false;
+            open.Add(transaction);
             if (open.Count >= nextCleanup)
-                nextCleanup = 2 * (open.Count - open.RemoveWhere(each => each.HasEnded));
+                nextCleanup = 2 * (open.Count - open.RemoveAll(each => each.HasEnded));
             return true;
         }
     }
@@ -125,7 +132,7 @@ internal sealed class WorkScope
     {
         TransactionLocks[] all;
         lock (this)
-            all = open is null ? [] : [.. open];
+            all = open is null or [{ HasEnded: true }] ? [] : [.. open];
         return Array.FindAll(all, transaction => transaction.IsOpen);
     }
 
