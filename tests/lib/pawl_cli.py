@@ -6,7 +6,7 @@ import select
 import signal
 import subprocess
 
-from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, TIMEOUT_S, die_with_parent
+from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, TIMEOUT_S
 from stores.base import signal_tree
 
 PAWL = os.path.join(BUILD, "bin/pawl")
@@ -34,11 +34,11 @@ class Result(collections.namedtuple("Result", "code out err")):
 def pawl(store, *args, code=None, stdin=None, env=None, seconds=HANG_TIMEOUT_S, **options):
     """Run pawl to its end. code: the exit code to require. stdin: its input, as bytes."""
     options.update({"stdin": subprocess.DEVNULL} if stdin is None else {"input": stdin})
+    # With a preexec_fn, Python would use fork(). In pytest, that costs three times as much as pawl.
     done = subprocess.run(
         [PAWL, *args],
         env=env or environment(store),
         capture_output=True,
-        preexec_fn=die_with_parent,
         timeout=seconds,
         check=False,
         **options,
