@@ -7,7 +7,7 @@ from pathlib import Path
 
 import dotnet_sdk
 from cases import SOURCE
-from stores.base import Member, free_port
+from stores.base import Member, free_port, is_listening
 
 GUIDE = ("docs/bindings/dotnet*.md", "docs/jobs/*.md")
 
@@ -65,7 +65,7 @@ def running_app(command, store, log, **options):
     service = Member(
         [*command, "--ConnectionStrings:Redis", store.url, "--urls", f"http://127.0.0.1:{port}"],
         log,
-        lambda: reply(curl(port, "/"))[0] == 404,
+        lambda: is_listening(port) and reply(curl(port, "/"))[0] == 404,
         dotnet_sdk.ENVIRONMENT,
         **options,
     )

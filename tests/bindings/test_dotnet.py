@@ -25,7 +25,7 @@ from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, SOURCE, VERSION, awai
 from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
 from pawl_cli import pawl
 from redis_format import n_waiters
-from stores.base import Member, free_port, require_backend
+from stores.base import Member, free_port, is_listening, require_backend
 from stores.redis import RedisServer, server_program
 from stores.sentinel import SERVICE, Sentinel
 from wall_clock import CORRECTIONS, WallClock
@@ -303,7 +303,7 @@ def serve(redis, tmp_path):
         service = Member(
             argv,
             tmp_path / f"{port}.log",
-            lambda: reply(curl(port, "/readyz", "--retry", "1", "--retry-connrefused"))[0] == 200,
+            lambda: is_listening(port) and reply(curl(port, "/readyz"))[0] == 200,
             {**dotnet_sdk.ENVIRONMENT, "XDG_DATA_HOME": str(tmp_path / "data")},
             cwd=tmp_path / program,
         )

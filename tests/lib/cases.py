@@ -59,6 +59,11 @@ def _starved_s():
         return 0
 
 
+def poll_interval_s(waited_s):
+    """Many conditions start a process, so fast polls during a long wait would use a whole CPU."""
+    return min(max(waited_s / 20, 0.005), 0.1)
+
+
 def await_true(condition, what, seconds=None):
     """Poll condition() and return its first true value. Fail after the timeout.
 
@@ -74,8 +79,7 @@ def await_true(condition, what, seconds=None):
         overdue_s = waited_s - seconds
         if overdue_s > 0 and overdue_s > _starved_s() - starved_before_s:
             raise AssertionError(f"not within {seconds:g} s: {what}")
-        # Many conditions start a process, so fast polls during a long wait would use a whole CPU.
-        time.sleep(min(max(waited_s / 40, 0.005), 0.1))
+        time.sleep(poll_interval_s(waited_s))
 
 
 def run_captured(command, timeout_s, **options):

@@ -14,7 +14,7 @@ import unittest
 from pathlib import Path
 
 import setup_step
-from cases import BUILD, DIES_WITH_PARENT
+from cases import BUILD, DIES_WITH_PARENT, poll_interval_s
 
 START_TIMEOUT_S = 60
 # The exception for a store that this system cannot run.
@@ -140,15 +140,15 @@ class Member:
     def wait_ready(self, peers=()):
         """peers: other members, without which this one would never become ready."""
         timeout_s = setup_step.timeout_s(START_TIMEOUT_S)
-        deadline = time.monotonic() + timeout_s
-        while time.monotonic() < deadline:
+        start = time.monotonic()
+        while (waited_s := time.monotonic() - start) < timeout_s:
             for member in (self, *peers):
                 if not member.running:
                     raise member.start_error("it exited")
             with contextlib.suppress(OSError):
                 if self.ready():
                     return
-            time.sleep(0.01)
+            time.sleep(poll_interval_s(waited_s))
         raise self.start_error(f"it was not ready after {timeout_s:g} s")
 
     def start_error(self, cause):
