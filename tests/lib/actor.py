@@ -1,5 +1,6 @@
 """A pawl client in a process of its own. actor.c lists its commands."""
 
+import collections
 import os
 import signal
 import subprocess
@@ -40,6 +41,7 @@ class Event:
 class Actor:
     def __init__(self, url, *options, log=None, env=None, prefix=()):
         self.events = []
+        self.found = collections.defaultdict(list)  # the events, by the arguments of find()
         self.changed = threading.Condition()
         self.sent = 0
         self.process = subprocess.Popen(
@@ -57,8 +59,11 @@ class Actor:
 
     def read(self):
         for line in self.process.stdout:
+            event = Event(line.split())
             with self.changed:
-                self.events.append(Event(line.split()))
+                self.events.append(event)
+                self.found[event.kind, None].append(event)
+                self.found[event.kind, event.name].append(event)
                 self.changed.notify_all()
 
     def send(self, *words):
@@ -67,9 +72,7 @@ class Actor:
 
     def find(self, kind, name=None):
         with self.changed:
-            return [
-                event for event in self.events if event.kind == kind and name in (None, event.name)
-            ]
+            return list(self.found[kind, name])
 
     def wait(self, kind, name=None, n=1, limit=None):
         """Wait for the n-th event with this kind and name, and return it."""
