@@ -131,7 +131,8 @@ def exceeded_quota(etcd):
 def test_store_that_refuses_writes(deployment, create_store, incident):
     store = deployment.enter_context(create_store())
     app = deployment.start_app(store)
-    deployment.start_dashboard(store)
+    # One incident shows that the default interval of one minute is enough.
+    deployment.start_dashboard(store, *([] if incident is full_memory else ["--check-interval=2s"]))
     deployment.start_prometheus()
     with incident(store):
         deployment.await_firing(
