@@ -51,7 +51,10 @@ def packages(tmp_path_factory):
     with setup_step.running("./dev pack"):
         env = {**os.environ, **dotnet_sdk.ENVIRONMENT, **dotnet_sdk.BUILD_ENVIRONMENT}
         # The build above has analyzed the same sources.
-        output_of(copy / "dev", "pack", cwd=copy.parent, env={**env, "RunAnalyzers": "false"})
+        env["RunAnalyzers"] = "false"
+        # It compiles faster than -O2. Unlike -O0, it keeps the symbols that _FORTIFY_SOURCE needs.
+        env |= {"CFLAGS": "-Og", "PAWL_WERROR": ""}
+        output_of(copy / "dev", "pack", cwd=copy.parent, env=env)
     return copy / "packages"
 
 
@@ -98,6 +101,7 @@ def test_application_locks_with_only_the_libraries_of_the_image(published, in_im
     assert_locks_without_a_warning(command, tmp_path / "log")
 
 
+@pytest.mark.other_version  # test_dotnet.py runs a minimal API under native AOT, which also trims
 def test_trimmed_application_logs_no_warning(project, in_image, tmp_path):
     # IL2101 is about XML inside ASP.NET Core 11.0.0. Any program that names IPageFilter gets it.
     trimmed = project.publish(

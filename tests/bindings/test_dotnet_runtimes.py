@@ -33,10 +33,8 @@ NEED_STATE_MACHINES = dict.fromkeys(
     "re-entered",
 )
 PROFILER_STATES = ("off", "on", "changing")
-each_kind_of_async = pytest.mark.parametrize(
-    "feature, method_kind",
-    [("Features=runtime-async=off", "IL"), ("Features=runtime-async=on", "Async")],
-)
+STATE_MACHINES = ("Features=runtime-async=off", "IL")
+RUNTIME_ASYNC = ("Features=runtime-async=on", "Async")
 
 
 @pytest.fixture(scope="module")
@@ -100,12 +98,15 @@ def test_forms_with_runtime_async(pawl_dll, tmp_path, trimmed):
         assert check_forms(program, profiler=profiler) == (".NET 11, Async", {}), profiler
 
 
-@each_kind_of_async
+@pytest.mark.parametrize("feature, method_kind", [STATE_MACHINES, RUNTIME_ASYNC])
 def test_siblings_and_callers_stay_out(pawl_dll, tmp_path, feature, method_kind):
     assert run(publish(pawl_dll, tmp_path, feature, HERE / "runtime_async")).strip() == method_kind
 
 
-@each_kind_of_async
+@pytest.mark.parametrize(
+    "feature, method_kind",
+    [STATE_MACHINES, pytest.param(*RUNTIME_ASYNC, marks=pytest.mark.other_version)],
+)
 def test_forms_under_native_aot(pawl_dll, tmp_path, feature, method_kind):
     program = publish(pawl_dll, tmp_path, f"{feature};PublishAot=true")
     for profiler in PROFILER_STATES:

@@ -93,7 +93,9 @@ def test_examples_of_the_guide_sell_exactly_the_stock(redis, tmp_path):
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("origin", ["clone", "source distribution"])
+@pytest.mark.parametrize(
+    "origin", ["clone", pytest.param("source distribution", marks=pytest.mark.other_version)]
+)
 def test_pip_builds_and_installs_without_an_index(redis, tmp_path, origin):
     source, venv = tmp_path / "source", tmp_path / "venv"
     if origin == "clone":

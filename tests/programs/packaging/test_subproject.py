@@ -61,7 +61,9 @@ def test_meson_wrap_builds_only_the_library(repository: Path, tmp_path: Path) ->
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("generator", ["Unix Makefiles", "Ninja"])
+@pytest.mark.parametrize(
+    "generator", ["Unix Makefiles", pytest.param("Ninja", marks=pytest.mark.other_version)]
+)
 def test_cmake_fetches_pawl_into_a_program_that_runs_alone(
     repository: Path, tmp_path: Path, generator: str
 ) -> None:
