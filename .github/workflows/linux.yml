@@ -38,6 +38,7 @@ jobs:
         if: matrix.image == 'debian:12'
       - run: ./dev test
       - run: ./dev test --slow
+      - run: PAWL_EVERY_POINT=1 ./dev test --all -k test_replies.c
       - run: ./dev test-servers
       - run: ./dev test --overload
 

@@ -7,15 +7,17 @@ import accounts
 import pytest
 from balance import Accounts, Entry, Reply, find_problems
 
-SELECTION = [
+EACH_EVENT_ONCE = [
+    ("postgresql", "long-outage"),
     ("sentinel", "restart+sigterm"),
     ("etcd", "lost-reply+sigkill"),
     ("redis", "outage+slow"),
+    ("redis", "power-loss"),
+]
+OTHER_PAIRS = [
     ("redlock", "restart+slow"),
     ("postgresql", "outage+lost-reply"),
     ("cluster", "slow+sigterm"),
-    ("redis", "power-loss"),
-    ("postgresql", "long-outage"),
 ]
 
 ORDER, LEADER = Entry("order", "1-0", 10), Entry("elected", "leader", 10)
@@ -43,10 +45,17 @@ def without(*entries):
 @pytest.mark.slow
 @pytest.mark.timeout(900)
 @pytest.mark.xdist_group("faults0")  # see test_short_runs.py
-def test_accounts_balance(tmp_path):
+@pytest.mark.parametrize(
+    "cells",
+    [
+        pytest.param(EACH_EVENT_ONCE, id="events"),
+        pytest.param(OTHER_PAIRS, id="pairs", marks=pytest.mark.exhaustive),
+    ],
+)
+def test_accounts_balance(tmp_path, cells):
     accounts.prepare()
     with ThreadPoolExecutor(2) as pool:
-        assert all(list(pool.map(lambda cell: accounts.balances(*cell, tmp_path), SELECTION)))
+        assert all(list(pool.map(lambda cell: accounts.balances(*cell, tmp_path), cells)))
 
 
 @pytest.mark.parametrize(

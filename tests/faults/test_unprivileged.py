@@ -38,5 +38,6 @@ def test_comparison_is_skipped():
     ids=["by default", "in CI"],
 )
 def test_skipped_test_fails_only_if_faults_are_required(required, result):
-    test = "-m pytest -p no:cacheprovider tests/faults/test_accounts.py::test_accounts_balance"
-    assert run_unprivileged(test, PAWL_REQUIRE_FAULTS=required) == result
+    test = "tests/faults/test_accounts.py::test_accounts_balance[events]"
+    command = f"-m pytest -p no:cacheprovider {test}"
+    assert run_unprivileged(command, PAWL_REQUIRE_FAULTS=required) == result

@@ -110,8 +110,9 @@ class Case(pytest.Item):
         self.add_marker("native")
         timeout_s = max(test["timeout"] * (5 if SANITIZER else 1), HANG_TIMEOUT_S)
         self.add_marker(pytest.mark.timeout(timeout_s))
-        if "pawl:slow" in test["suite"]:
-            self.add_marker("slow")
+        for marker in ("slow", "exhaustive"):
+            if f"pawl:{marker}" in test["suite"]:
+                self.add_marker(marker)
 
     def runtest(self):
         run_program(self.test["cmd"], self.case, self.test["env"])

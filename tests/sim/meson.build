@@ -62,8 +62,14 @@ diff_redis = executable('diff_redis',
   include_directories: inc_tests,
   dependencies: [libpawl_internal_dep, lua_dep, test_server_dep])
 test('fake_redis', diff_redis,
-  args: ['200000'],
+  args: ['20000'],
   suite: ['sim', 'slow'],
   protocol: 'exitcode',
   env: test_env,
   timeout: 120)
+test('fake_redis-long', diff_redis,
+  args: ['200000'],
+  suite: ['sim', 'slow', 'exhaustive'],
+  protocol: 'exitcode',
+  env: test_env,
+  timeout: 600)

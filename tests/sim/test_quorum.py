@@ -16,6 +16,7 @@ def simulate(*args):
     )
 
 
+@pytest.mark.timeout(900)  # over a minute of CPU time
 @pytest.mark.parametrize("first, seeds", [(1, 15), pytest.param(16, 100, marks=pytest.mark.slow)])
 def test_majority_protects_every_held_lock(first, seeds):
     result = simulate("--first", first, "--seeds", seeds, "--stop", 1)

@@ -6,6 +6,8 @@ import pytest
 
 from cases import BUILD
 
+SEEDS = [(1, 100), pytest.param(101, 400, marks=[pytest.mark.slow, pytest.mark.exhaustive])]
+
 
 def simulate(*args):
     return subprocess.run(
@@ -13,7 +15,7 @@ def simulate(*args):
     )
 
 
-@pytest.mark.parametrize("first, seeds", [(1, 100), pytest.param(101, 400, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("first, seeds", SEEDS)
 def test_recovery_period_prevents_double_grants(first, seeds):
     result = simulate("--failover", "--first", first, "--seeds", seeds)
     assert result.returncode == 0, result.stdout
@@ -24,7 +26,7 @@ def test_failover_without_recovery_period_grants_twice():
     assert "double grant" in simulate("--unprotected-failover", "--seeds", 100, "--stop", 1).stdout
 
 
-@pytest.mark.parametrize("first, seeds", [(1, 100), pytest.param(101, 400, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("first, seeds", SEEDS)
 def test_default_settings_prevent_double_grants(first, seeds):
     result = simulate("--defaults", "--first", first, "--seeds", seeds)
     assert result.returncode == 0, result.stdout

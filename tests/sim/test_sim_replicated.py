@@ -7,6 +7,7 @@ import pytest
 from cases import BUILD
 
 pytestmark = pytest.mark.parametrize("store", ["cluster", "sentinel"])
+SEEDS = [(1, 30), pytest.param(31, 70, marks=[pytest.mark.slow, pytest.mark.exhaustive])]
 
 
 def simulate(store, *args):
@@ -18,7 +19,8 @@ def simulate(store, *args):
     )
 
 
-@pytest.mark.parametrize("first, seeds", [(1, 30), pytest.param(31, 70, marks=pytest.mark.slow)])
+@pytest.mark.timeout(900)  # a seed on Cluster takes over a second of CPU time
+@pytest.mark.parametrize("first, seeds", SEEDS)
 def test_defaults_prevent_double_grants(store, first, seeds):
     result = simulate(store, "--first", first, "--seeds", seeds)
     assert result.returncode == 0, result.stdout

@@ -11,6 +11,7 @@ from pawl_cli import USAGE, pawl, try_lock
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 @pytest.mark.parametrize(
     "case",
     [

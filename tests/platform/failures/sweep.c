@@ -208,13 +208,15 @@ static struct faults_seen run(const struct sweep *sweep, unsigned n, struct fixt
     return seen;
 }
 
-/* OpenSSL makes about 6,000 allocations per connection. Sample them unless PAWL_EVERY_POINT is
- * set. */
+/* OpenSSL makes about 6,000 allocations per connection, and a connection carries thousands of
+ * bytes. Sample both unless PAWL_EVERY_POINT is set. */
 static unsigned step_of(const struct sweep *sweep)
 {
-    bool is_long = scenario->way == BY_TLS && sweep->fault == FAULT_MEMORY;
-
-    return is_long && getenv("PAWL_EVERY_POINT") == NULL ? 97 : sweep->step;
+    if (getenv("PAWL_EVERY_POINT") != NULL)
+        return sweep->step;
+    if (sweep->breaks == BREAKS_REPLY || sweep->breaks == BREAKS_REQUEST)
+        return 7 * sweep->step;
+    return scenario->way == BY_TLS && sweep->fault == FAULT_MEMORY ? 97 : sweep->step;
 }
 
 static void run_sweep(void **state)

@@ -1,4 +1,5 @@
-/* Truncates replies at every byte and requests at every seventh byte, and drops every reply. */
+/* Truncates replies and requests, and drops every reply. With PAWL_EVERY_POINT, it truncates
+ * replies at every byte and requests at every seventh byte. */
 #include "platform/failures/sweep.h"
 
 int main(int argc, char **argv)

@@ -18,7 +18,18 @@ from proxy import Proxy
 from redis_format import shift_grant_time
 from stores.redis import RedisServer
 
-pytestmark = [pytest.mark.slow, pytest.mark.parametrize("server", [Dashboard, EmbeddedDashboard])]
+pytestmark = pytest.mark.slow
+on_each_server = pytest.mark.parametrize("server", [Dashboard, EmbeddedDashboard])
+in_each_language_and_on_each_server = pytest.mark.parametrize(
+    "page, server",
+    [
+        ("en", EmbeddedDashboard),
+        ("zh", Dashboard),
+        pytest.param("en", Dashboard, marks=pytest.mark.exhaustive),
+        pytest.param("zh", EmbeddedDashboard, marks=pytest.mark.exhaustive),
+    ],
+    indirect=["page"],
+)
 
 # Each name, and how the page shows it. A careless command for one would break one of the others.
 NAMES = {
@@ -137,7 +148,7 @@ class Page:
             assert not re.search(r"\d[smh]\b", " ".join(self.texts("dd, .lease, #status")))
 
 
-@pytest.fixture(params=["en", "zh"])
+@pytest.fixture
 def page(request: pytest.FixtureRequest) -> Iterator[Page]:
     with chromium(request.param, size=(1200, 600)) as driver:
         yield Page(driver, request.param)
@@ -152,6 +163,7 @@ def revoked(url: str) -> set[int]:
     return {holder["token"] for lock in locks for holder in lock["holders"] if holder["revoked"]}
 
 
+@in_each_language_and_on_each_server
 def test_missing_folder_is_an_error(server: type, page: Page, tmp_path: Path) -> None:
     url = (folder := tmp_path / "locks").as_uri()
     with server(tmp_path, url) as board:
@@ -167,6 +179,7 @@ def test_missing_folder_is_an_error(server: type, page: Page, tmp_path: Path) ->
         until(page.is_green)
 
 
+@in_each_language_and_on_each_server
 def test_wrong_prefix_or_pattern_does_not_look_healthy(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
 ) -> None:
@@ -183,6 +196,7 @@ def test_wrong_prefix_or_pattern_does_not_look_healthy(
         page.assert_is_readable()
 
 
+@in_each_language_and_on_each_server
 def test_old_list_says_its_age(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
 ) -> None:
@@ -207,6 +221,7 @@ def test_old_list_says_its_age(
         until(lambda: page.is_green() and not page.texts("#stale"))
 
 
+@in_each_language_and_on_each_server
 def test_names_are_shown_and_found_exactly(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
 ) -> None:
@@ -229,6 +244,7 @@ def test_names_are_shown_and_found_exactly(
             until(lambda found=found: page.texts("#locks a") == found)
 
 
+@in_each_language_and_on_each_server
 def test_pasted_command_breaks_exactly_that_holder(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
 ) -> None:
@@ -257,6 +273,7 @@ def test_pasted_command_breaks_exactly_that_holder(
     assert len(broken) == len(NAMES) + 3
 
 
+@in_each_language_and_on_each_server
 def test_focus_follows_the_details_and_survives_refreshes(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
 ) -> None:
@@ -294,6 +311,8 @@ def test_focus_follows_the_details_and_survives_refreshes(
         await_details()
 
 
+@on_each_server
+@pytest.mark.parametrize("page", ["en", "zh"], indirect=True)
 def test_all_text_is_translated_and_has_contrast(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
 ) -> None:
@@ -321,6 +340,7 @@ def test_all_text_is_translated_and_has_contrast(
         page.assert_is_readable()
 
 
+@on_each_server
 @pytest.mark.parametrize("page", ["zh"], indirect=True)
 def test_list_between_rare_scans_is_stale_by_its_own_age(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
@@ -342,6 +362,7 @@ def test_list_between_rare_scans_is_stale_by_its_own_age(
         assert page.texts("#status .warn") and not page.texts("#stale")
 
 
+@on_each_server
 @pytest.mark.parametrize("page", ["en"], indirect=True)
 def test_revoked_lease_says_how_long_it_blocks_and_offers_now(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
@@ -365,6 +386,7 @@ def test_revoked_lease_says_how_long_it_blocks_and_offers_now(
         assert waiter.stdout.readline() == b"\n"
 
 
+@on_each_server
 @pytest.mark.parametrize("page", ["zh"], indirect=True)
 def test_filters_survive_a_reload_and_a_long_name_squeezes_nothing(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
