@@ -694,7 +694,7 @@ class OrderService { [Lock("order")] public void Submit() { } }
     with pytest.raises(AssertionError) as failed:
         app.publish("-p:TreatWarningsAsErrors=false")
     assert set(re.findall(r"Program.cs\((\d+),\d+\): (\w+ \w+)", str(failed.value))) == {
-        ("5", "warning PAWL003"),
+        ("5", "error PAWL003"),
         ("8", "error PAWL002"),
     }, failed.value
 

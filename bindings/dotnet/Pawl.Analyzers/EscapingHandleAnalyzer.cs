@@ -65,9 +65,16 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         if (call.EnclosingMethod(context.ContainingSymbol) is { ReturnType: INamedTypeSymbol task } method && IsAsyncWrapper(method))
             flow.AsyncResult = task.TypeArguments[0];
         if (flow.Escapes())
-            context.ReportDiagnostic(Diagnostic.Create(isDirect ? Rule : WrapperCallRule, call.Syntax.GetLocation()));
+        {
+            // A wrapper without source code may not be reentrant, so it must not fail the build.
+            var isCertain = flow.IsDisposedByTask && (isDirect || !call.TargetMethod.DeclaringSyntaxReferences.IsEmpty);
+            context.ReportDiagnostic(Diagnostic.Create(isDirect ? Rule : WrapperCallRule, call.Syntax.GetLocation(),
+                isCertain ? DiagnosticSeverity.Error : DiagnosticSeverity.Warning, additionalLocations: null, properties: null));
+        }
         else if ((flow.IsReturned || IsReturnedAsTaskFromLambda(call)) && LosesReentry(call, context.ContainingSymbol))
+        {
             context.ReportDiagnostic(Diagnostic.Create(AsyncWrapperRule, call.Syntax.GetLocation()));
+        }
     }
 
     private static bool IsAcquire(string name) => name is "Acquire" or "AcquireAsync" or "TryAcquire" or "TryAcquireAsync";

@@ -21,6 +21,9 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
 
     public bool IsReturned { get; private set; }
 
+    /// <summary>True if the handle escapes into a task whose source code disposes it.</summary>
+    public bool IsDisposedByTask { get; private set; }
+
     /// <summary>
     /// Returns whether the source code shows that other code uses the handle while the acquiring code can still
     /// re-enter the lock. A method of unknown purpose that receives the handle does not count.
@@ -90,10 +93,33 @@ internal sealed class HandleFlow(IInvocationOperation acquire, ISymbol member)
         if (IsWorkQueue(method))
             return true;
         if (method.ReturnType.IsTask() || method.IsAsync)
-            return !IsWaitedFor(call) || (IsResult(method.ReturnType.AwaitedType()) && Escapes(call));
+        {
+            if (IsWaitedFor(call))
+                return IsResult(method.ReturnType.AwaitedType()) && Escapes(call);
+            IsDisposedByTask = DisposesHandle(call);
+            return true;
+        }
         if (method.Name is "Add" or "TryAdd" or "Push" or "Enqueue" && call.Instance is { } collection)
             return IsNeverDisposed(collection);
         return IsResult(method.ReturnType) && Escapes(call);
+    }
+
+    /// <summary>Returns whether a lambda in the call, or a method that is called there, disposes the handle.</summary>
+    private bool DisposesHandle(IInvocationOperation call)
+    {
+        var methods = call.DescendantsAndSelf().OfType<IInvocationOperation>().Select(each => each.TargetMethod.OriginalDefinition).ToList();
+        var names = followed.Concat(methods.SelectMany(each => each.Parameters).Where(each => each.Type.IsHandle() || each.Type.IsDisposableInterface()))
+            .Select(each => each.Name).ToList();
+        return call.Syntax.DescendantNodes().Concat(methods.SelectMany(each => each.SourceNodes<SyntaxNode>()))
+            .Any(node => names.Contains(DisposedBy(node)?.GetFirstToken().Text ?? ""));
+
+        static ExpressionSyntax? DisposedBy(SyntaxNode node) => node switch
+        {
+            UsingStatementSyntax block => block.Expression,
+            LocalDeclarationStatementSyntax { UsingKeyword.Text: "using" } local => local.Declaration.Variables[0].Initializer?.Value,
+            MemberAccessExpressionSyntax { Name.Identifier.Text: "Dispose" or "DisposeAsync" } access => access.Expression,
+            _ => null,
+        };
     }
 
     /// <summary>

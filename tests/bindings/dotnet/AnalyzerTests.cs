@@ -257,7 +257,7 @@ public sealed partial class AnalyzerTests
         Assert.DoesNotContain("suppress", problem.GetMessage(), StringComparison.OrdinalIgnoreCase);
     }
 
-    public enum Form { Right, Escapes, LosesReentry, Unchecked, BlocksAndAwaits }
+    public enum Form { Right, Escapes, DisposedByTask, LosesReentry, Unchecked, BlocksAndAwaits }
 
     /// <summary>Right and wrong ways to use a handle. Each is the body of a loop in AnalyzeLoopAsync.</summary>
     public static readonly TheoryData<Form, string> Forms = new()
@@ -363,9 +363,9 @@ public sealed partial class AnalyzerTests
         { Form.Right, "async Task<Stream> Read(ILockHandle h) { using (h) return Stream.Null; } async Task<Stream> Open() => await Read(await locks.AcquireAsync(name));" },
 
         // Work runs under the handle while the loop re-enters the lock.
-        { Form.Escapes, "var h = await locks.AcquireAsync(name); _ = Task.Run(async () => { await using (h) await Task.Yield(); });" },
+        { Form.DisposedByTask, "var h = await locks.AcquireAsync(name); _ = Task.Run(async () => { await using (h) await Task.Yield(); });" },
         { Form.Escapes, "var h = await locks.AcquireAsync(Plain).ConfigureAwait(false); _ = WorkAsync(h);" },
-        { Form.Escapes, "var h = locks.Acquire(new(name)); _ = Task.Delay(1).ContinueWith(_ => h.Dispose());" },
+        { Form.DisposedByTask, "var h = locks.Acquire(new(name)); _ = Task.Delay(1).ContinueWith(_ => h.Dispose());" },
         { Form.Escapes, "_ = WorkAsync(await locks.AcquireAsync(new LockRequest(name) { Reentrant = true }));" },
         { Form.Escapes, "if (await locks.TryAcquireAsync(name, TimeSpan.FromSeconds(1)) is { } h) _ = WorkAsync(h);" },
         { Form.Escapes, "var h = await locks.AcquireAsync(name); if (name is null) { h.Dispose(); continue; } _ = WorkAsync(h);" },
@@ -373,25 +373,27 @@ public sealed partial class AnalyzerTests
         { Form.Escapes, "var h = await locks.AcquireAsync(name); await channel.Writer.WriteAsync(h);" },
         { Form.Escapes, "var request = new LockRequest(name); ILockHandle h; h = locks.Acquire(request); var alias = h; field = alias;" },
         { Form.Escapes, "var pending = locks.AcquireAsync(name); var list = new List<(int, ILockHandle)>(); list.Add((1, await pending));" },
-        { Form.Escapes, "var h = await locks.AcquireAsync(name); _ = Task.Run(h.Dispose);" },
+        { Form.DisposedByTask, "var h = await locks.AcquireAsync(name); _ = Task.Run(h.Dispose);" },
         { Form.Escapes, "Task Start() { var h = locks.Acquire(name); return WorkAsync(h); }" },
-        { Form.Escapes, "var h = await service.AcquireAsync(name, Wait); if (h != null) _ = Task.Run(() => h.Dispose());" },
+        { Form.DisposedByTask, "var h = await service.AcquireAsync(name, Wait); if (h != null) _ = Task.Run(() => h.Dispose());" },
         { Form.Escapes, "_ = WorkAsync(await service.AlwaysWait(name, TimeSpan.Zero));" },
         { Form.Escapes, "_ = WorkAsync(await service.Forward(name));" },
         { Form.Escapes, "_ = WorkAsync(await service.Converted(name));" },
         { Form.Escapes, "_ = WorkAsync(await hidden.AcquireAsync(name).ConfigureAwait(false));" },
         { Form.Escapes, "_ = WorkAsync(await service.Either(false));" },
         { Form.Escapes, "_ = WorkAsync(await service.Order(name));" },
-        { Form.Escapes, "async Task<IDisposable> Open() { var h = await locks.AcquireAsync(name); _ = Task.Run(() => h.Dispose()); return null; }" },
+        { Form.DisposedByTask, "async Task<IDisposable> Open() { var h = await locks.AcquireAsync(name); _ = Task.Run(() => h.Dispose()); return null; }" },
         { Form.Escapes, "var h = await locks.AcquireAsync(name); new Thread(() => h.Dispose()).Start();" },
         { Form.Escapes, "var h = await locks.AcquireAsync(name); ThreadPool.QueueUserWorkItem(_ => h.Dispose());" },
-        { Form.Escapes, "var h = await locks.AcquireAsync(name); async Task Finish() { await using (h) await Work(); } _ = Finish();" },
-        { Form.Escapes, "var h = await locks.AcquireAsync(name); tasks.Add(Task.Run(() => h.Dispose()));" },
-        { Form.Escapes, "var own = new Handle(await locks.AcquireAsync(name)); _ = Task.Run(own.Dispose);" },
+        { Form.DisposedByTask, "var h = await locks.AcquireAsync(name); async Task Finish() { await using (h) await Work(); } _ = Finish();" },
+        { Form.DisposedByTask, "var h = await locks.AcquireAsync(name); tasks.Add(Task.Run(() => h.Dispose()));" },
+        { Form.DisposedByTask, "var own = new Handle(await locks.AcquireAsync(name)); _ = Task.Run(own.Dispose);" },
         { Form.Escapes, "_ = WorkAsync(service.Enter(name));" },
         { Form.Escapes, "var h = await locks.AcquireAsync(name); await ((IJobs)hidden).QueueAsync(async () => { await using (h) await Work(); });" },
-        { Form.Escapes, "var h = await locks.AcquireAsync(name); await Task.Factory.StartNew(async () => { await using (h) await Work(); });" },
+        { Form.DisposedByTask, "var h = await locks.AcquireAsync(name); await Task.Factory.StartNew(async () => { await using (h) await Work(); });" },
         { Form.Escapes, "await Task.WhenAny(WorkAsync(await locks.AcquireAsync(name)), Task.Delay(Wait));" },
+        { Form.DisposedByTask, "static async Task Deposit(IAsyncDisposable held) { await using var _ = held; await Task.Yield(); } _ = Deposit(await locks.AcquireAsync(name));" },
+        { Form.Escapes, "var h = await locks.AcquireAsync(name); _ = Task.Run(() => h.ThrowIfLost());" },
         { Form.Escapes, "var job = new Job(await locks.AcquireAsync(name)); _ = job.Run();" },
 
         // The caller gets the handle from an async function.
@@ -538,13 +540,13 @@ public sealed partial class AnalyzerTests
         }
         var (id, advice) = form switch
         {
-            Form.Escapes => ("PAWL003", "Reentrant = false"),
+            Form.Escapes or Form.DisposedByTask => ("PAWL003", "Reentrant = false"),
             Form.LosesReentry => ("PAWL003", "waits for its own lock.*return the PendingLock"),
             Form.BlocksAndAwaits => ("PAWL007", "times out. Await (Try)?AcquireAsync instead"),
             _ => ("PAWL006", "Check the handle for null"),
         };
         var problem = Assert.Single(problems);
-        var severity = id == "PAWL003" ? DiagnosticSeverity.Warning : DiagnosticSeverity.Error;
+        var severity = form is Form.Escapes or Form.LosesReentry ? DiagnosticSeverity.Warning : DiagnosticSeverity.Error;
         Assert.Equal((id, severity), (problem.Id, problem.Severity));
         Assert.Matches(advice, problem.GetMessage());
     }
