@@ -17,6 +17,15 @@ public sealed class ProviderTests : IDisposable
     private static LockRequest Unrelated(string name) => new(name) { Reentrant = false };
 
     [Fact]
+    public async Task TheTestingGuidesBusyLockRefusesTheCodeUnderTest()
+    {
+        using var locks = new LockProvider($"memory://{Guid.NewGuid()}");
+        await using var held = await locks.AcquireAsync(new("lock:order:1") { Reentrant = false });
+        await Assert.ThrowsAsync<LockBusyException>(() =>
+            locks.RunAsync("lock:order:1", _ => Task.CompletedTask, TimeSpan.FromMilliseconds(100)));
+    }
+
+    [Fact]
     public async Task ErrorsAreTypedAndAnOutageIsNotBusy()
     {
         using var held = locks.Acquire(Unrelated("k"));
