@@ -55,8 +55,8 @@ public class LockAttribute : Attribute, IActionModelConvention
     /// duplicate requests are rejected. Up to 30 days.
     /// </summary>
     /// <remarks>
-    /// With this option, a client's disconnect does not cancel the request. A retry would be rejected as a duplicate,
-    /// so the first request must finish the work.
+    /// With this option, a client's disconnect does not cancel even a GET request. A retry would be rejected as a
+    /// duplicate, so the first request must finish the work.
     /// </remarks>
     public double MinHoldSeconds { get; set; }
 

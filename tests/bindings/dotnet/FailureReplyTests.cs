@@ -244,7 +244,7 @@ public sealed class FailureReplyTests
             await disconnect.CancelAsync();
             await Canceled(ct);
             return new Customer("1");
-        }).WithLock("k"));
+        }).WithLock(new LockAttribute("k") { Shared = true }));
         await Assert.ThrowsAnyAsync<OperationCanceledException>(() => app.PostAsync("/json", ct: disconnect.Token));
         await app.Host.StopAsync();
         Assert.DoesNotContain(app.Log.Entries, entry => entry.Error is not null);

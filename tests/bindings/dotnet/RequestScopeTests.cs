@@ -382,6 +382,7 @@ public sealed class RequestScopeTests
         app.Work.Middleware = async (http, next) =>
         {
             await next();
+            await http.Response.StartAsync();
             disconnect.Cancel();
             await Canceled(http.RequestAborted);
             held.SetResult(http.GetLock().IsHeld);

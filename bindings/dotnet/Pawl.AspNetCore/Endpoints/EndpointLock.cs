@@ -101,8 +101,9 @@ internal sealed class EndpointLock
             // client's retry.
             var defersMinHold = minHold is not null && !chain.IsComplete;
             var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
+            // A canceled request must not begin a minimum hold time, which would reject the client's retry.
             if (minHold is not null)
-                locks.IgnoreDisconnect(settings.Scope);
+                locks.IgnoreDisconnect(untilResponseStarts: settings.Scope == LockScope.Action);
             // TryAcquireAsync avoids the cost of throwing for each busy request, but needs an explicit timeout. The
             // default timeout of a decorator or mock is unknown, so those get AcquireAsync.
             var handle = provider is LockProvider own

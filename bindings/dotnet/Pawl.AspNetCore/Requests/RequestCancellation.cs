@@ -45,15 +45,23 @@ internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
             server.Abort();
     }
 
-    public void ObserveDisconnect() =>
+    public void ObserveDisconnect()
+    {
+        IgnoreDisconnect();
         onDisconnect = server.RequestAborted.UnsafeRegister(static self => ((RequestCancellation)self!).source.Cancel(), this);
+    }
 
-    /// <summary>Stops a client's disconnect from canceling the token.</summary>
+    /// <summary>Stops a client's disconnect from canceling the token. Returns false if it is too late for that.</summary>
     /// <remarks>
     /// It uses <c>Unregister</c>, because <c>Dispose</c> would wait for a cancellation in progress, whose callbacks may
     /// be running this very request.
     /// </remarks>
-    public void IgnoreDisconnect() => onDisconnect.Unregister();
+    public bool IgnoreDisconnect()
+    {
+        var isInTime = onDisconnect == default || onDisconnect.Unregister();
+        onDisconnect = default;
+        return isInTime && !source.IsCancellationRequested;
+    }
 
     /// <summary>
     /// Replaces the token that a loss has canceled with a new one. With a canceled <c>RequestAborted</c>, exception
@@ -63,7 +71,6 @@ internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
     {
         (source, hasReplacedToken) = (new(), true);
         token = source.Token;
-        IgnoreDisconnect();
         ObserveDisconnect();
     }
 }

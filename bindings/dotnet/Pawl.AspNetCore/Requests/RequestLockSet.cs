@@ -40,6 +40,7 @@ internal sealed class RequestLockSet : LockSet
     // inEndpoint is true from BeginEndpoint until the endpoint has ended. needsNewToken is true if a loss has been
     // reported, but the canceled RequestAborted has not been replaced yet.
     private bool inEndpoint, needsNewToken;
+    private bool ignoresDisconnectToEnd;
 
     /// <summary>
     /// Creates the set, and makes it the current one. Call it from the outermost middleware, so that all code of the
@@ -50,11 +51,14 @@ internal sealed class RequestLockSet : LockSet
         this.http = http;
         cancellation = new(this, http.Features.Get<IHttpRequestLifetimeFeature>() ?? new HttpRequestLifetimeFeature());
         http.Features.Set<IHttpRequestLifetimeFeature>(cancellation);
+        Starting = new(this, http.Features.GetRequiredFeature<IHttpResponseFeature>());
         http.Features.Set(this);
         Enter();
     }
 
     public override WorkScope Work { get; } = WorkScope.CreateForRequest();
+
+    public StartingCallbacks Starting { get; }
 
     public override bool HasReportedLoss => !HasUnreportedLoss;
 
@@ -114,29 +118,26 @@ internal sealed class RequestLockSet : LockSet
         }
     }
 
-    /// <summary>
-    /// Lets the request continue if its client disconnects. Call it before acquiring a lock with a minimum hold time.
-    /// </summary>
+    /// <summary>Lets the request continue if its client disconnects.</summary>
     /// <remarks>
-    /// On a double click, a browser drops the first request and sends a second. The minimum hold time rejects the
-    /// second, so the first must finish the work.
+    /// A client that times out or clicks twice drops the request, and sends it again. If that canceled the work between
+    /// a payment and its record, the second request would pay again. With a minimum hold time it would be rejected instead.
     /// </remarks>
-    /// <exception cref="OperationCanceledException">
-    /// The request is already canceled. It must not acquire the lock, so that the client's second request finds it
-    /// free.
-    /// </exception>
-    public void IgnoreDisconnect(LockScope scope)
+    /// <param name="untilResponseStarts">True if the response can be an endless stream, which a disconnect must stop.</param>
+    /// <exception cref="OperationCanceledException">The request is already canceled, so its work must not begin.</exception>
+    public void IgnoreDisconnect(bool untilResponseStarts)
     {
-        cancellation.IgnoreDisconnect();
-        cancellation.Source.Token.ThrowIfCancellationRequested();
-        // With LockScope.Action, the response can be an endless stream that continues after the release, where no
-        // maximum hold time stops it. So observe disconnects again once the response starts.
-        if (scope == LockScope.Action && !http.Response.HasStarted)
+        if (untilResponseStarts && http.Response.HasStarted)
+            return;
+        if (!cancellation.IgnoreDisconnect())
+            throw new OperationCanceledException(cancellation.Source.Token);
+        ignoresDisconnectToEnd |= !untilResponseStarts;
+        if (!ignoresDisconnectToEnd)
         {
-            http.Response.OnStarting(() =>
+            Starting.AfterCallbacks(() =>
             {
-                cancellation.ObserveDisconnect();
-                return Task.CompletedTask;
+                if (!ignoresDisconnectToEnd)
+                    cancellation.ObserveDisconnect();
             });
         }
     }
@@ -203,6 +204,8 @@ internal sealed class RequestLockSet : LockSet
             Exception? failure = null;
             try
             {
+                if (held.Request is { Shared: false, Limit: null } && !HttpMethods.IsGet(http.Request.Method) && !HttpMethods.IsHead(http.Request.Method))
+                    IgnoreDisconnect(untilResponseStarts: true);
                 result = await chain.RunAsync(LinkRequestAborted(watch));
             }
             catch (Exception error)
@@ -330,7 +333,7 @@ internal sealed class RequestLockSet : LockSet
     protected override async Task<KeptLock> AcquireFromStoreAsync(LockWait wait, LockRequest request)
     {
         if (request.MinHold > TimeSpan.Zero)
-            IgnoreDisconnect(LockScope.Request);
+            IgnoreDisconnect(untilResponseStarts: false);
         var held = await base.AcquireFromStoreAsync(wait, request).ConfigureAwait(false);
         AddWatch(held, endpointScope: null);
         RefuseWebSocket(request);

@@ -35,6 +35,14 @@ internal sealed class StartingCallbacks(RequestLockSet locks, IHttpResponseFeatu
         (pending ??= new()).Push((callback, state));
     }
 
+    /// <summary>Runs the action when the response starts, after all callbacks of the application.</summary>
+    public void AfterCallbacks(Action action) => server.OnStarting(async _ =>
+    {
+        if (pending is { Count: > 0 })
+            await RunAsync();
+        action();
+    }, this);
+
     /// <summary>Runs the callbacks that have not run yet, newest first, as the server would.</summary>
     private async Task RunPendingAsync()
     {
