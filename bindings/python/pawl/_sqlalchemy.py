@@ -341,9 +341,10 @@ class Acquirer:
             use = _unplaced.get(each) if (each := reference()) else None
             if not each or not use or use.time < usage.started_at:
                 continue
-            if use.request in requests or (
-                use.has_returned and (each in own or use.has_returned())
-            ):
+            # A holder whose own write was seen has probably not asked another thread to write.
+            is_handed_over = not usage.has_write and use.has_returned and use.has_returned()
+            parts = each.parts if isinstance(each, OfConnection) else [each]
+            if any(part in own for part in parts) or use.request in requests or is_handed_over:
                 usage.transactions = [*usage.transactions, each]
         # A query beside the caller's transaction can decide a change that is flushed later.
         if is_unseen or (usage.has_statement and not usage.has_write):

@@ -337,6 +337,29 @@ class Reentry(Case):
                 count_sales()
         self.assert_ended(sales=0)
 
+    def test_task_without_the_context_makes_the_callers_session_keep_the_lock(self) -> None:
+        async def write(session: Session) -> None:
+            session.execute(INSERT)
+
+        async def work(session: Session) -> None:
+            session.begin()
+            async with locks.lock("a"):
+                await contextvars.Context().run(asyncio.ensure_future, write(session))
+            self.assertEqual(held(), "a")
+
+        with Session(engine) as session:
+            asyncio.run(work(session))
+        await_release()
+
+    def test_write_of_an_unrelated_thread_keeps_no_lock(self) -> None:
+        with Session(engine) as own, Session(engine) as other, ThreadPoolExecutor() as pool:
+            with locks.lock("a"):
+                own.add(Sale())
+                own.flush()
+                pool.submit(other.execute, INSERT).result()
+            own.rollback()
+            self.assertEqual(held(), "")
+
     def test_forgotten_session_that_was_passed_to_the_lock_releases(self) -> None:
         session = Session(engine)
         with locks.lock("a", transaction=session):
