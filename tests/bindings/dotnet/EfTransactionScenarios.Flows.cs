@@ -107,15 +107,73 @@ public sealed partial class EfTransactionScenarios
         }
     });
 
-    [Theory(Explicit = true), InlineData(false), InlineData(true)]
-    public Task AParallelJobOfTheScopeWaitsAfterABlockingHelper(bool blocking) => locks.RunInScopeAsync(async () =>
+    [Fact(Explicit = true)]
+    public Task AWorkerWithoutTheCallersContextMakesItsTransactionKeepTheLock() => InTransactionAsync(async shop =>
+    {
+        await locks.RunAsync("k", _ =>
+        {
+            using (ExecutionContext.SuppressFlow())
+                return Task.Run(() => SellAsync(shop), CancellationToken.None);
+        });
+        Assert.True(IsHeld);
+    });
+
+    [Fact(Explicit = true)]
+    public Task AReaderThatOutlivesTheBlockMakesItsTransactionKeepTheLock() => InTransactionAsync(async shop =>
+    {
+        await using var query = new NpgsqlCommand("SELECT 1", (NpgsqlConnection)shop.Database.GetDbConnection());
+        var handle = await locks.AcquireAsync("k");
+        await using var reader = await query.ExecuteReaderAsync();
+        await handle.DisposeAsync();
+        Assert.True(IsHeld);
+    });
+
+    [Fact(Explicit = true)]
+    public Task AnAwaitedJobThatEntersAfterABlockingHelperCannotWriteWhatItHasReadOutside() => locks.RunInScopeAsync(async () =>
+    {
+        TaskCompletionSource kept = new(TaskCreationOptions.RunContinuationsAsynchronously), refused = new();
+        var first = OutsideScopeAsync(async shop =>
+        {
+            await Task.Yield();
+            Reserve(shop);
+            kept.SetResult();
+            await refused.Task;
+        });
+        await kept.Task;
+        await using var connection = new NpgsqlConnection(Address);
+        await connection.OpenAsync();
+        await using var query = new NpgsqlCommand("SELECT 1", connection);
+        await locks.RunAsync("k", async ct =>
+        {
+            await query.ExecuteScalarAsync(ct);
+            await Assert.ThrowsAsync<LockUsageException>(() => query.ExecuteScalarAsync(ct));
+        });
+        Assert.Equal(1, await query.ExecuteScalarAsync());
+        refused.SetResult();
+        await first;
+    });
+
+    [Theory(Explicit = true), InlineData("blocking", false), InlineData("blocking", true), InlineData("Result", false), InlineData("wrapper", false)]
+    public Task AParallelJobOfTheScopeWaitsAfterAHelper(string helper, bool blocking) => locks.RunInScopeAsync(async () =>
     {
         TaskCompletionSource kept = new(TaskCreationOptions.RunContinuationsAsynchronously);
         var second = SellLaterAsync();
         await Task.WhenAll(second, OutsideScopeAsync(async shop =>
         {
             await Task.Delay(Short); // until the scope awaits both jobs
-            Reserve(shop);
+            if (helper == "wrapper")
+            {
+                await using (await LockThroughAsync("helper"))
+                    await SellAsync(shop);
+            }
+            else if (helper == "Result")
+            {
+                _ = ReserveThroughAsync(helper, shop);
+            }
+            else
+            {
+                Reserve(shop);
+            }
             kept.SetResult();
             await AssertWaitsAsync(second);
         }));
@@ -220,6 +278,8 @@ public sealed partial class EfTransactionScenarios
             await ReserveAsync(shop);
             Assert.True(IsHeld);
         });
+        if (!isOfAdoNet)
+            await Assert.ThrowsAsync<LockUsageException>(() => db.Database.CommitTransactionAsync());
     }
 
     [Fact(Explicit = true)]

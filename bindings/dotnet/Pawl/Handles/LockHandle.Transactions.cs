@@ -47,6 +47,12 @@ internal sealed partial class LockHandle
         set => Interlocked.Add(ref enteredCount, value.Length - Interlocked.Exchange(ref field, value).Length);
     } = [];
 
+    /// <summary>See <see cref="KeptLockEntry.EntersThroughScope"/>.</summary>
+    public bool HasEnteredThroughScope { get; private set; }
+
+    /// <summary>True if a driver has run a statement that cannot see the changes of an entered transaction.</summary>
+    public bool HasMissedChanges { get; set; }
+
     /// <summary>True if the handle is disposed, and only a transaction holds the lock.</summary>
     private bool IsKeptForTransaction { get; set; }
 
@@ -67,7 +73,7 @@ internal sealed partial class LockHandle
     public void MarkEntered(TransactionLocks transaction)
     {
         if (transaction is EfTransaction ef && !Entered.Contains(ef) && ef.HasStatementUnder(this))
-            Entered = [.. Entered, ef];
+            (Entered, HasEnteredThroughScope) = ([.. Entered, ef], KeptLockEntry.EntersThroughScope(ef));
     }
 
     /// <summary>Returns false if the transaction has no need for this handle, because it keeps all of its names already.</summary>

@@ -14,7 +14,7 @@ internal static class KeptLockEntry
         new ReentryFrame(transaction).JoinFlow(awaiter);
         // While a scope is starting, the running task is that of the scope's caller.
         if (scope is not null)
-            transaction.LastCallers = AwaitChain.CallersOf(awaiter ?? (scope.Holder is BlockingHolder ? null : RuntimeInternals.RunningTask));
+            transaction.LastCallers = AwaitChain.CallersOf(handle.Receiver ?? awaiter ?? (scope.Holder is BlockingHolder ? null : RuntimeInternals.RunningTask));
     }
 
     /// <summary>
@@ -32,7 +32,7 @@ internal static class KeptLockEntry
         var isLent = () => frames is [.., { Scope.Holder: null, Holder: null }] && (method is not null || transaction.LastCallers is not []);
         // .NET does not tell which async method has called a blocking helper. If the scope awaits parallel jobs, the caller
         // may be another job than the one with the transaction.
-        var mayBeOtherJob = () => method is null && transaction.LastCallers is [] && AwaitChain.FindInnermostState(frames[0].Holder).IsFork;
+        var mayBeOtherJob = () => method is null && RunningCallerOf(transaction) is null && AwaitChain.FindInnermostState(frames[0].Holder).IsFork;
         return frames is [] ? Task.FromResult(false) : ReentryWait.UntilOneIsWaitingAsync(frames, isLent, mayBeOtherJob, wait);
     }
 
@@ -40,11 +40,16 @@ internal static class KeptLockEntry
     /// Returns the holder of a scope's frame: the innermost caller of the last holder that is still running, and otherwise the
     /// scope's work. If the whole scope counted at once, a parallel job without a transaction would enter, and read old data.
     /// </summary>
-    public static object? HolderOf(WorkScope scope, TransactionLocks transaction)
+    public static object? HolderOf(WorkScope scope, TransactionLocks transaction) => RunningCallerOf(transaction) ?? scope.Holder;
+
+    /// <summary>Returns true if the caller can enter only because its scope waits for it, so that it may be another job.</summary>
+    public static bool EntersThroughScope(TransactionLocks transaction) =>
+        RunningCallerOf(transaction) is null && AsyncFlow.Frames.All(frame => frame.Transaction != transaction);
+
+    private static Task? RunningCallerOf(TransactionLocks transaction)
     {
         // WaitAsync and WhenAny can end before the tasks inside them, and an iterator that has yielded waits for its consumer.
         var callers = transaction.LastCallers;
-        return callers.Skip(Array.FindLastIndex(callers, task => task.IsCompleted) + 1).FirstOrDefault(task => !RuntimeInternals.HasYielded(task))
-            ?? scope.Holder;
+        return callers.Skip(Array.FindLastIndex(callers, task => task.IsCompleted) + 1).FirstOrDefault(task => !RuntimeInternals.HasYielded(task));
     }
 }

@@ -88,8 +88,12 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
     [UnconditionalSuppressMessage("Trimming", "IL2075", Justification = "SqlClient marks the properties of its events as used.")]
     public void OnNext(KeyValuePair<string, object?> written)
     {
-        if (written.Key == SqlClientCommand && IsNeeded && written.Value?.GetType().GetProperty("Command")?.GetValue(written.Value) is DbCommand command)
-            CallerLocks.Record(EfTransaction.Of(command.Transaction), Access.Read);
+        if (written.Key != SqlClientCommand || !IsNeeded || written.Value?.GetType().GetProperty("Command")?.GetValue(written.Value) is not DbCommand command)
+            return;
+        var own = EfTransaction.Of(command.Transaction);
+        EfTransaction.ThrowIfMissedChanges();
+        EfTransaction.RecordDriverStatement(own, connection => connection.DataSource == command.Connection?.DataSource);
+        CallerLocks.Record(own, Access.Read);
     }
 
     public void OnCompleted() { }
@@ -101,9 +105,14 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
 
     // With AllData, the child of a recorded activity is recorded too, even if the application's sampler has dropped it.
     // So such a child gets the lowest level here, and OnStarted raises that.
-    private static ActivitySamplingResult Sample(ref ActivityCreationOptions<ActivityContext> options) =>
-        !IsNeeded || !IsCommand(options.Name) ? ActivitySamplingResult.None
-            : Activity.Current is { Recorded: true } ? ActivitySamplingResult.PropagationData : ActivitySamplingResult.AllData;
+    private static ActivitySamplingResult Sample(ref ActivityCreationOptions<ActivityContext> options)
+    {
+        if (!IsNeeded || !IsCommand(options.Name))
+            return ActivitySamplingResult.None;
+        EfTransaction.ThrowIfMissedChanges();
+        CallerLocks.Record(transaction: null, Access.Read); // a reader's activity can end after the lock's block
+        return Activity.Current is { Recorded: true } ? ActivitySamplingResult.PropagationData : ActivitySamplingResult.AllData;
+    }
 
     private static void OnStarted(Activity command)
     {
@@ -127,6 +136,7 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
         var own = candidates.Select(each => each.TryGetTarget(out var transaction) ? transaction : null)
             .FirstOrDefault(open => open is { IsOpen: true } && (host is null || IsOn(open.Connection!, host, port)));
         own?.HasRunStatement = true;
+        EfTransaction.RecordDriverStatement(own, connection => host is null || IsOn(connection, host, port));
         CallerLocks.Record(own, Access.Read);
 
         string? Tag(string name) => command.GetTagItem(name)?.ToString();

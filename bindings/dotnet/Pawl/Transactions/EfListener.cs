@@ -54,8 +54,11 @@ internal sealed class EfListener : IObserver<DiagnosticListener>, IObserver<KeyV
         var (name, data) = written;
         switch (name)
         {
-            case Executing when IsUnderLock && Read<DbCommand>(Payload.Command, data) is { } command:
-                OnCommand(command, data);
+            case Executing when (IsUnderLock || WorkScope.Current is null) && Read<DbCommand>(Payload.Command, data) is { } command:
+                if (WorkScope.Current is null && EfTransaction.Of(command.Transaction) is { Origin: not null } ofScope)
+                    ofScope.IsUsedElsewhere = true;
+                if (IsUnderLock)
+                    OnCommand(command, data);
                 break;
             case StartedTracking or StateChanged when CallerLocks.Any:
                 OnChange(Read<object>(Payload.EntityEntry, data), Read<object>(Payload.Context, data));
@@ -109,8 +112,7 @@ internal sealed class EfListener : IObserver<DiagnosticListener>, IObserver<KeyV
             InAsyncCommand.Value = true;
         var target = new EfTarget(Read<object>(Payload.Context, data)?.GetType(), command.Connection?.DataSource, command.Connection?.Database);
         var isQuery = source is "LinqQuery" or "FromSqlQuery";
-        if (LockHandle.HasAnyEntered)
-            EfTransaction.CheckEntered(own, target, isQuery);
+        EfTransaction.CheckEntered(own, target, isQuery);
         own?.AddTarget(target);
         own?.HasRunStatement = true;
         var enlisted = own is null && command.Connection is { } connection && Enlistments.TryGetValue(connection, out var found) ? found : null;

@@ -41,7 +41,10 @@ internal sealed class EfTransaction : TransactionLocks
     /// <summary>True once pawl has seen a statement, which it does only under a lock.</summary>
     public bool HasRunStatement { get; set; }
 
-    public override bool HidesStatements => Session is null && !DriverListener.IsSqlClient(Connection);
+    /// <summary>True once code outside its scope has used it, such as a worker, which does not show the locks of its caller.</summary>
+    public bool IsUsedElsewhere { get; set; }
+
+    public override bool HidesStatements => IsUsedElsewhere || (Session is null && !DriverListener.IsSqlClient(Connection));
 
     // EF Core raises no event if the application ends the transaction through ADO.NET.
     public override bool IsOpen
@@ -81,24 +84,39 @@ internal sealed class EfTransaction : TransactionLocks
     /// </summary>
     public static void CheckEntered(EfTransaction? own, EfTarget target, bool isQuery)
     {
-        foreach (var handle in CallerLocks.Own.Concat(CallerLocks.Received(handle => handle.Entered is not [])))
+        foreach (var handle in EnteredByCaller())
         {
             if (handle.Entered.Contains(own))
-            {
                 handle.Entered = Array.FindAll(handle.Entered, other => other != own && !HasSameData(other));
-            }
             else if (isQuery && handle.Entered.Any(HasSameData) && !HandleHolder.IsBusyElsewhere(handle))
-            {
-                throw new LockUsageException($"Lock '{handle.Request}' is kept by an open transaction of another {target.Context?.Name},"
-                    + " whose changes this query cannot see. Use that transaction's DbContext, or commit it before you acquire the lock"
-                    + " again. If the two run in parallel, run each with 'locks.RunInScopeAsync(...)'.")
-                {
-                    LockName = handle.Request.ToString(),
-                };
-            }
+                throw CreateOldDataException(handle, target.Context?.Name);
+            else
+                ThrowIfMissedChanges(handle);
         }
 
         bool HasSameData(EfTransaction other) => other.targets.Contains(target) && other.IsOpen;
+    }
+
+    /// <summary>
+    /// A driver names the connection of a statement only after it has run. If code that may be another job has read
+    /// outside the entered transaction, its next statement fails, because it could write what it has read.
+    /// </summary>
+    public static void RecordDriverStatement(EfTransaction? own, Func<DbConnection, bool> isOnSameServer)
+    {
+        foreach (var handle in EnteredByCaller().Where(handle => handle.HasEnteredThroughScope))
+        {
+            if (handle.Entered.Contains(own))
+                handle.Entered = Array.FindAll(handle.Entered, other => other != own);
+            else
+                handle.HasMissedChanges |= handle.Entered.Any(other => other.IsOpen && isOnSameServer(other.Connection!));
+        }
+    }
+
+    /// <summary>Call it before a statement of a driver. See <see cref="RecordDriverStatement"/>.</summary>
+    public static void ThrowIfMissedChanges()
+    {
+        foreach (var handle in EnteredByCaller())
+            ThrowIfMissedChanges(handle);
     }
 
     /// <summary>Throws if the transaction depends on a lost lock. EF Core then does not commit.</summary>
@@ -142,6 +160,23 @@ internal sealed class EfTransaction : TransactionLocks
         DriverListener.RemoveSession(this);
         Count(-1);
     }
+
+    private static IEnumerable<LockHandle> EnteredByCaller() =>
+        LockHandle.HasAnyEntered ? CallerLocks.Own.Concat(CallerLocks.Received(handle => handle.Entered is not [])) : [];
+
+    private static void ThrowIfMissedChanges(LockHandle handle)
+    {
+        if (handle is { HasMissedChanges: true, Entered: not [] })
+            throw CreateOldDataException(handle, "connection");
+    }
+
+    private static LockUsageException CreateOldDataException(LockHandle handle, string? owner) =>
+        new($"Lock '{handle.Request}' is kept by an open transaction of another {owner},"
+            + " whose changes this query cannot see. Use that transaction's DbContext, or commit it before you acquire the lock"
+            + " again. If the two run in parallel, run each with 'locks.RunInScopeAsync(...)'.")
+        {
+            LockName = handle.Request.ToString(),
+        };
 
     private static DbConnection? ConnectionOf(DbTransaction transaction)
     {

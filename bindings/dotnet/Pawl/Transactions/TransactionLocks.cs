@@ -19,7 +19,7 @@ internal abstract class TransactionLocks
     private HashSet<LockHandle>? watched;
     private TaskCompletionSource? ended;
     private Timer? poll;
-    private volatile bool hasEnded;
+    private volatile bool hasEnded, hasReleasedEarly;
 
     public bool HasEnded => hasEnded;
 
@@ -128,8 +128,15 @@ internal abstract class TransactionLocks
         }
     }
 
-    /// <summary>Releases the kept locks, and waits a short time for the store. The transaction stays open.</summary>
-    public void Release()
+    /// <summary>Releases the kept locks of a transaction that stays open. If it had any, it can then only roll back.</summary>
+    public void ReleaseEarly()
+    {
+        hasReleasedEarly |= kept is not null;
+        Release();
+    }
+
+    /// <summary>Releases the kept locks, and waits a short time for the store.</summary>
+    private void Release()
     {
         Dictionary<LockProvider, TransactionPointer>? ending;
         List<LockHandle>? handles;
@@ -153,6 +160,11 @@ internal abstract class TransactionLocks
     /// <summary>Returns the reason why the transaction must not commit, or null if there is none.</summary>
     protected Exception? FindFailure()
     {
+        if (hasReleasedEarly)
+        {
+            return new LockUsageException("This transaction cannot commit, because the end of an HTTP request has released its locks."
+                + " Begin and commit it in one request, or hold the lock around the whole transaction.");
+        }
         if (pointers is null && watched is null)
             return null;
         LockHandle[] all;

@@ -79,7 +79,7 @@ internal sealed class WorkScope
         // A transaction that spans requests is that of a test. If the test has begun it through ADO.NET, only its second
         // request shows that. In the first, it could also be the transaction of a background task.
         if (scope.Add(transaction) && transaction.Origin?.Request is { hasEnded: true } earlier && scope.Request is { } request && request != earlier)
-            transaction.Release();
+            transaction.ReleaseEarly();
     }
 
     public bool IsWithin(WorkScope other) => this == other || outer?.IsWithin(other) == true;
@@ -111,7 +111,7 @@ internal sealed class WorkScope
         foreach (var transaction in Request == this ? FindOpen() : [])
         {
             if (transaction.Origin?.Request != this)
-                transaction.Release();
+                transaction.ReleaseEarly();
         }
     }
 
