@@ -129,28 +129,24 @@ public sealed partial class EfTransactionScenarios
     });
 
     [Fact(Explicit = true)]
-    public Task AnAwaitedJobThatEntersAfterABlockingHelperCannotWriteWhatItHasReadOutside() => locks.RunInScopeAsync(async () =>
+    public Task AJobThatEntersAfterABlockingHelperAndReadsOutsideStopsTheCommit() => locks.RunInScopeAsync(async () =>
     {
-        TaskCompletionSource kept = new(TaskCreationOptions.RunContinuationsAsynchronously), refused = new();
+        TaskCompletionSource kept = new(TaskCreationOptions.RunContinuationsAsynchronously), hasRead = new();
         var first = OutsideScopeAsync(async shop =>
         {
             await Task.Yield();
             Reserve(shop);
             kept.SetResult();
-            await refused.Task;
+            await hasRead.Task;
         });
         await kept.Task;
         await using var connection = new NpgsqlConnection(Address);
         await connection.OpenAsync();
         await using var query = new NpgsqlCommand("SELECT 1", connection);
-        await locks.RunAsync("k", async ct =>
-        {
-            await query.ExecuteScalarAsync(ct);
-            await Assert.ThrowsAsync<LockUsageException>(() => query.ExecuteScalarAsync(ct));
-        });
-        Assert.Equal(1, await query.ExecuteScalarAsync());
-        refused.SetResult();
-        await first;
+        await locks.RunAsync("k", ct => query.ExecuteScalarAsync(ct));
+        hasRead.SetResult();
+        await Assert.ThrowsAsync<LockUsageException>(() => first);
+        Assert.Equal(0, Sold);
     });
 
     [Theory(Explicit = true), InlineData("blocking", false), InlineData("blocking", true), InlineData("Result", false), InlineData("wrapper", false)]

@@ -50,9 +50,6 @@ internal sealed partial class LockHandle
     /// <summary>See <see cref="KeptLockEntry.EntersThroughScope"/>.</summary>
     public bool HasEnteredThroughScope { get; private set; }
 
-    /// <summary>True if a driver has run a statement that cannot see the changes of an entered transaction.</summary>
-    public bool HasMissedChanges { get; set; }
-
     /// <summary>True if the handle is disposed, and only a transaction holds the lock.</summary>
     private bool IsKeptForTransaction { get; set; }
 

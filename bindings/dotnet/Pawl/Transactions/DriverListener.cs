@@ -91,7 +91,6 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
         if (written.Key != SqlClientCommand || !IsNeeded || written.Value?.GetType().GetProperty("Command")?.GetValue(written.Value) is not DbCommand command)
             return;
         var own = EfTransaction.Of(command.Transaction);
-        EfTransaction.ThrowIfMissedChanges();
         EfTransaction.RecordDriverStatement(own, connection => connection.DataSource == command.Connection?.DataSource);
         CallerLocks.Record(own, Access.Read);
     }
@@ -109,7 +108,6 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
     {
         if (!IsNeeded || !IsCommand(options.Name))
             return ActivitySamplingResult.None;
-        EfTransaction.ThrowIfMissedChanges();
         CallerLocks.Record(transaction: null, Access.Read); // a reader's activity can end after the lock's block
         return Activity.Current is { Recorded: true } ? ActivitySamplingResult.PropagationData : ActivitySamplingResult.AllData;
     }

@@ -18,6 +18,7 @@ internal sealed class EfTransaction : TransactionLocks
     private readonly DbTransaction transaction;
     private readonly Guid? id; // null if the application has begun the transaction through ADO.NET
     private ImmutableHashSet<EfTarget> targets = [];
+    private LockHandle? outsider; // see RecordDriverStatement
     private bool isCommitting;
 
     private EfTransaction(DbTransaction transaction, DbConnection? connection, Guid? id)
@@ -87,36 +88,35 @@ internal sealed class EfTransaction : TransactionLocks
         foreach (var handle in EnteredByCaller())
         {
             if (handle.Entered.Contains(own))
+            {
                 handle.Entered = Array.FindAll(handle.Entered, other => other != own && !HasSameData(other));
+                Interlocked.CompareExchange(ref own!.outsider, null, handle);
+            }
             else if (isQuery && handle.Entered.Any(HasSameData) && !HandleHolder.IsBusyElsewhere(handle))
-                throw CreateOldDataException(handle, target.Context?.Name);
-            else
-                ThrowIfMissedChanges(handle);
+            {
+                throw CreateOldDataException(handle, $"is kept by an open transaction of another {target.Context?.Name}, whose changes this query cannot see");
+            }
         }
 
         bool HasSameData(EfTransaction other) => other.targets.Contains(target) && other.IsOpen;
     }
 
     /// <summary>
-    /// A driver names the connection of a statement only after it has run. If code that may be another job has read
-    /// outside the entered transaction, its next statement fails, because it could write what it has read.
+    /// If code that may be another job has entered, and works outside the transaction, it may overwrite that transaction's
+    /// changes. An exception inside the driver would corrupt its connection, so the transaction's commit fails instead.
     /// </summary>
     public static void RecordDriverStatement(EfTransaction? own, Func<DbConnection, bool> isOnSameServer)
     {
         foreach (var handle in EnteredByCaller().Where(handle => handle.HasEnteredThroughScope))
         {
             if (handle.Entered.Contains(own))
+            {
                 handle.Entered = Array.FindAll(handle.Entered, other => other != own);
-            else
-                handle.HasMissedChanges |= handle.Entered.Any(other => other.IsOpen && isOnSameServer(other.Connection!));
+                Interlocked.CompareExchange(ref own!.outsider, null, handle);
+            }
+            foreach (var other in handle.Entered.Where(other => other.IsOpen && isOnSameServer(other.Connection!)))
+                Interlocked.CompareExchange(ref other.outsider, handle, null);
         }
-    }
-
-    /// <summary>Call it before a statement of a driver. See <see cref="RecordDriverStatement"/>.</summary>
-    public static void ThrowIfMissedChanges()
-    {
-        foreach (var handle in EnteredByCaller())
-            ThrowIfMissedChanges(handle);
     }
 
     /// <summary>Throws if the transaction depends on a lost lock. EF Core then does not commit.</summary>
@@ -126,6 +126,8 @@ internal sealed class EfTransaction : TransactionLocks
             Watch(handle);
         if (FindFailure() is { } failure)
             throw failure;
+        if (outsider is { } entered)
+            throw CreateOldDataException(entered, "was entered by code whose statements could not see the changes of this transaction");
         isCommitting = true;
     }
 
@@ -164,15 +166,8 @@ internal sealed class EfTransaction : TransactionLocks
     private static IEnumerable<LockHandle> EnteredByCaller() =>
         LockHandle.HasAnyEntered ? CallerLocks.Own.Concat(CallerLocks.Received(handle => handle.Entered is not [])) : [];
 
-    private static void ThrowIfMissedChanges(LockHandle handle)
-    {
-        if (handle is { HasMissedChanges: true, Entered: not [] })
-            throw CreateOldDataException(handle, "connection");
-    }
-
-    private static LockUsageException CreateOldDataException(LockHandle handle, string? owner) =>
-        new($"Lock '{handle.Request}' is kept by an open transaction of another {owner},"
-            + " whose changes this query cannot see. Use that transaction's DbContext, or commit it before you acquire the lock"
+    private static LockUsageException CreateOldDataException(LockHandle handle, string cause) =>
+        new($"Lock '{handle.Request}' {cause}. Use that transaction's DbContext, or commit it before you acquire the lock"
             + " again. If the two run in parallel, run each with 'locks.RunInScopeAsync(...)'.")
         {
             LockName = handle.Request.ToString(),
