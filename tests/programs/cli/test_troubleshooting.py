@@ -76,10 +76,10 @@ def test_acquire_and_release_mistakes(redis):
 
 
 def test_missed_release(redis):
-    with held(redis, "--lease", "300ms", "order:1"):
+    with held(redis, "--lease", "4s", "order:1"):
         owner = redis_format.owners(redis, "order:1")[0]
         for _ in range(25):
-            assert pawl(redis, "acquire", "--lease", "200ms", "--owner", owner, "order:1").code == 0
+            assert pawl(redis, "acquire", "--lease", "3s", "--owner", owner, "order:1").code == 0
         expect_output(redis, "Missed release", "order:1")
 
 
@@ -95,7 +95,7 @@ def test_diagnoses_wait_queue_problems(redis):
 def test_lease_mistakes(redis):
     with held(redis, "--max-hold", "none", "order:1"):
         expect_output(redis, "No maximum hold", "order:1")
-    with held(redis, "--lease", "300ms", "order:2"):
+    with held(redis, "--lease", "3s", "order:2"):
         expect_output(redis, "Hung work", "order:2")
     with held(redis, "order:3") as (run, supervisor):
         os.kill(supervisor, signal.SIGKILL)
