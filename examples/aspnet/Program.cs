@@ -38,7 +38,8 @@ app.MapPrometheusScrapingEndpoint();
 app.MapPawlDashboard("/locks"); // outside Development, add RequireAuthorization with your policy
 
 // Instances that start together must not create the tables together.
-await app.Services.GetRequiredService<ILockProvider>().RunAsync("lock:order-api:schema", async ct =>
+var schemaLock = new LockRequest("lock:order-api:schema") { MaxHold = TimeSpan.FromMinutes(10) };
+await app.Services.GetRequiredService<ILockProvider>().RunAsync(schemaLock, async ct =>
 {
     await using var scope = app.Services.CreateAsyncScope();
     var database = scope.ServiceProvider.GetRequiredService<OrderDb>().Database;
