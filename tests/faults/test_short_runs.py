@@ -34,5 +34,6 @@ def test_guarantees_hold_under_faults(store):
     run("--store", store, "--minutes", "2" if store == "redis" else "0.75")
 
 
+@pytest.mark.overload  # its callers never pause, so they time out on a server that lacks CPU time
 def test_soak():
     run("--soak", "--minutes", "0.2")
