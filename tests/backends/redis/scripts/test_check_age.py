@@ -6,6 +6,11 @@ from cases import await_true
 from redis_format import DEFAULT_MARKER, hold_text, pack
 from scripts import ME, TEXTS, Scripts, hold_id, now_us
 
+SET_CHECK_AGE = """
+local now = redis.call('TIME')
+redis.call('HSET', KEYS[1], 'checked', string.format('%.0f', now[1] * 1e6 + now[2] - ARGV[1]))
+"""
+
 
 @pytest.fixture
 def reads_info(redis):
@@ -17,8 +22,10 @@ def reads_info(redis):
         shared = pack("d", now_us() + 10**8, 0, 0, 0, "")
         with redis.client() as client:
             before = redis.calls("hmget")
-            client.command("HSET", DEFAULT_MARKER, "checked", now_us() - age_us)
+            client.command("MULTI")  # on a busy machine, a round trip would age the check
+            client.command("EVAL", SET_CHECK_AGE, 1, DEFAULT_MARKER, age_us)
             client.command("EVALSHA", sha, len(keys), *keys, shared, hold_text(hold_id(1), ME))
+            client.command("EXEC")
         return redis.calls("hmget") > before  # Only the full check reads several fields.
 
     return acquire
