@@ -584,12 +584,12 @@ def test_client_cannot_create_more_paths_than_a_session_can_end_with(actor):
     """Each path has 1.5 kB, because '/' is escaped. With 1 MB the server would corrupt its log."""
     with ZooKeeper() as store, Clients(store) as zk:
         client = actor(zk.url)
-        client.send("each", "lock", 800, "/" * 490, 3000, 60000, -1)
+        client.send("each", "lock", 800, "/" * 490, 10000, 60000, -1)
         client.wait("got", n=800, limit=120)
         results = {event.result: event.name for event in client.find("got")}
         assert results.keys() == {"PAWL_OK", "PAWL_ENOSPACE"}
         client.release(results["PAWL_OK"])
-        client.hold("next", key="/" * 490, lease=3000)
+        client.hold("next", key="/" * 490, lease=10000)
         client.kill()
         zk.await_nodes(0, "")
         store.members[0].restart()

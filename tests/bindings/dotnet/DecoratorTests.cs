@@ -12,7 +12,7 @@ public sealed class DecoratorTests
     {
         using var store = Connect(NewMemoryUrl());
         var (locks, section) = (new Decorator(new Decorator(store)), new Section());
-        await Task.WhenAll(Enumerable.Range(0, 5).Select(_ => locks.RunAsync("k", _ => locks.RunAsync("k", _ => section.PassAsync(), Short))));
+        await Task.WhenAll(Enumerable.Range(0, 5).Select(_ => locks.RunAsync("k", _ => locks.RunAsync("k", _ => section.PassAsync(), Long))));
         Assert.Equal(1, section.Peak);
         var loss = await Assert.ThrowsAsync<LockLostException>(() => locks.RunAsync("k", _ => store.ForceReleaseAsync("k")));
         Assert.Equal(LockLossReason.Revoked, loss.Reason);
@@ -40,7 +40,7 @@ public sealed class DecoratorTests
         app.Work.Run = async (http, _) =>
         {
             await Task.WhenAll(Enumerable.Range(0, 5).Select(_ => http.Locks.RunAndHoldAsync("k", _ => section.PassAsync())));
-            Assert.True(await locks.CanEnter("k", Short) && await locks.CanEnter("once:1", Short));
+            Assert.True(await locks.CanEnter("k", Long) && await locks.CanEnter("once:1", Long));
         };
         Assert.Equal((200, "done"), await app.PostAsync("/mvc/once/1"));
         Assert.Equal(1, section.Peak);

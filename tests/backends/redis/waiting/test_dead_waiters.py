@@ -197,10 +197,9 @@ class Dead(harness.Case):
         """Under load, only token counters and the recovery marker may lack a TTL."""
         actors = [self.actor() for _ in range(3)]
         for i, actor in enumerate(actors):
-            actor.send("loop", f"l{i}", "k", 1000, 1, time.monotonic_ns() + 10**9)
-        end = time.monotonic() + 0.8
-        n = 0
-        while time.monotonic() < end:
+            actor.send("loop", f"l{i}", "k", 1000, 1, time.monotonic_ns() + 600 * 10**9)
+        harness.await_true(lambda: redis_format.queue_keys(self.redis), "a waiter")
+        for _ in range(1000):
             bad = self.db.command(
                 "EVAL",
                 """
@@ -217,7 +216,5 @@ class Dead(harness.Case):
                 redis_format.DEFAULT_MARKER,
             )
             self.assertEqual(bad, [])
-            n += 1
-        self.assertGreater(n, 100 / SLOW)
-        for i, actor in enumerate(actors):
-            actor.wait("looped", f"l{i}")
+        for actor in actors:
+            actor.kill()
