@@ -30,7 +30,7 @@ os.environ.update(dotnet_sdk.LESS_JIT)
 # On a busy disk, the four syncs of an acquire and its first renewal outlast a short lease.
 os.environ["ETCD_UNSAFE_NO_FSYNC"] = "true"
 # It only ends a hung test. Many slow tests run a compiler, which takes minutes on a busy machine.
-SLOW_TIMEOUT_S = 900
+SLOW_TIMEOUT_S = 1800
 # The marker expression with which ./dev test runs a named suite.
 FAST_SELECTION = "not slow and not overload"
 LEFT_OUT_OF_CORE = """

@@ -21,7 +21,7 @@ import setup_step
 import stores
 from binding_helpers import assert_true_in_c
 from browser import chromium
-from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, SOURCE, VERSION, await_true
+from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, LOW_PRIORITY, SOURCE, VERSION, await_true
 from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
 from pawl_cli import pawl
 from redis_format import n_waiters
@@ -47,10 +47,9 @@ def built():
     dotnet_sdk.build(HERE / "dotnet/Tests.csproj")
 
 
-def xunit(*selection, tests=TESTS, **env):
-    output = dotnet_sdk.run(
-        tests, "-noColor", *selection, env={"PAWL_REDIS_SERVER": server_program(), **env}
-    )
+def xunit(*selection, tests=TESTS, prefix=DIES_WITH_PARENT, **env):
+    env = {"PAWL_REDIS_SERVER": server_program(), **env}
+    output = dotnet_sdk.run(tests, "-noColor", *selection, env=env, prefix=prefix)
     assert re.search(r"Total: [1-9]\d*, Errors: 0, Failed: 0, Skipped: 0, Not Run: 0", output), (
         output
     )
@@ -62,7 +61,8 @@ def scenario(name):
 
 @pytest.mark.parametrize("name", CLASSES)
 def test_xunit_class(name):
-    xunit("-class", name, PAWL_LIBRARY=NO_LIBRARY if name == "MockTests" else "")
+    prefix = LOW_PRIORITY if name == "AnalyzerTests" else DIES_WITH_PARENT
+    xunit("-class", name, prefix=prefix, PAWL_LIBRARY=NO_LIBRARY if name == "MockTests" else "")
 
 
 def test_lock_excludes_and_reenters_on_every_store(store):

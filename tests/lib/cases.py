@@ -21,6 +21,9 @@ WERROR = "-Werror" if WARNINGS_ARE_ERRORS else "-Wno-error"
 # Command prefix: kill the process when its parent exits. Unlike die_with_parent(), this is safe in
 # a program with several threads.
 DIES_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"]
+# Command prefix for a compiler or a simulation, which would otherwise starve other tests. Such a
+# command also dies with its parent.
+LOW_PRIORITY = [os.path.join(SOURCE, "tools/low-priority.sh"), "10"]
 # Default timeout, in seconds, for events that a test waits for. It is shorter than the default
 # lease, so that a test that waits for a release does not accept the lock's expiry instead.
 TIMEOUT_S = float(os.environ.get("PAWL_TEST_TIMEOUT_S", "20"))

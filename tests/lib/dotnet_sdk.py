@@ -12,7 +12,15 @@ import zipfile
 from pathlib import Path
 
 import setup_step
-from cases import BUILD, DIES_WITH_PARENT, SOURCE, VERSION, WARNINGS_ARE_ERRORS, run_captured
+from cases import (
+    BUILD,
+    DIES_WITH_PARENT,
+    LOW_PRIORITY,
+    SOURCE,
+    VERSION,
+    WARNINGS_ARE_ERRORS,
+    run_captured,
+)
 
 sys.path.append(os.path.join(SOURCE, "tools"))
 
@@ -52,10 +60,10 @@ def find():
     raise unavailable(dotnet_cli.NOT_FOUND)
 
 
-def run(*arguments, env=None, **options):
+def run(*arguments, env=None, prefix=DIES_WITH_PARENT, **options):
     """Run dotnet and return its output. Fail with the output unless it succeeds."""
     done = run_captured(
-        [*DIES_WITH_PARENT, find(), *map(str, arguments)],
+        [*prefix, find(), *map(str, arguments)],
         setup_step.timeout_s(None),
         env={**os.environ, **ENVIRONMENT, **(env or {})},
         **options,
@@ -97,6 +105,7 @@ def msbuild(verb, project, *arguments, artifacts=ARTIFACTS, env=None):
         f"-p:PawlLibrary={Path(BUILD, 'lib/libpawl.so.0').resolve()}",
         *arguments,
         env={**BUILD_ENVIRONMENT, **(env or {})},
+        prefix=LOW_PRIORITY,
     )
 
 
@@ -193,5 +202,5 @@ class Application:
     def publish(self, *arguments):
         with setup_step.running(f"publishing {self.folder.name}"):
             options = ("-c", "Release", "-o", self.output, *arguments)
-            run("publish", *options, cwd=self.folder, env=BUILD_ENVIRONMENT)
+            run("publish", *options, cwd=self.folder, env=BUILD_ENVIRONMENT, prefix=LOW_PRIORITY)
         return self.output

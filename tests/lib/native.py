@@ -15,7 +15,7 @@ from pathlib import Path
 
 import pytest
 
-from cases import BUILD, DIES_WITH_PARENT, EXIT_SKIPPED, HANG_TIMEOUT_S
+from cases import BUILD, DIES_WITH_PARENT, EXIT_SKIPPED, HANG_TIMEOUT_S, LOW_PRIORITY
 
 SANITIZER = os.environ.get("PAWL_SANITIZE")
 VALGRIND = [
@@ -115,7 +115,10 @@ class Case(pytest.Item):
                 self.add_marker(marker)
 
     def runtest(self):
-        run_program(self.test["cmd"], self.case, self.test["env"])
+        # Valgrind would check the prefix instead of the program.
+        is_low = "pawl:low-priority" in self.test["suite"] and SANITIZER != "valgrind"
+        prefix = LOW_PRIORITY if is_low else []
+        run_program([*prefix, *self.test["cmd"]], self.case, self.test["env"])
 
     def reportinfo(self):
         return path_of(self), 0, self.name

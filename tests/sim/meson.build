@@ -25,11 +25,11 @@ sim = executable('sim', 'main.c', 'coverage.c', sim_world,
   dependencies: [libpawl_internal_dep, lua_dep])
 
 # ./dev sim runs more seeds.
-test('sim', sim, args: ['--seeds', '200'], suite: 'sim', timeout: 300)
+test('sim', sim, args: ['--seeds', '200'], suite: ['sim', 'low-priority'], timeout: 1800)
 test('sim-long', sim,
   args: ['--first', '201', '--seeds', '1000'],
-  suite: ['sim', 'slow'],
-  timeout: 600)
+  suite: ['sim', 'slow', 'low-priority'],
+  timeout: 1800)
 
 foreach name : ['carts', 'handoff', 'transactions', 'unconfirmed']
   test('sim-' + name,
@@ -52,8 +52,8 @@ test('sim-cart-sweep',
     dependencies: [libpawl_internal_dep, lua_dep, m_dep]),
   args: ['last+1/3 work=50 rtt=10 load=0.75', '2/10 work=50 rtt=10 load=1.5',
          '4/20 work=50 rtt=10 load=0.45', 'shop-two work=40 rtt=10 load=2'],
-  suite: ['sim', 'slow'],
-  timeout: 600)
+  suite: ['sim', 'slow', 'low-priority'],
+  timeout: 1800)
 
 # Compares the in-memory Redis with a real one, for so many commands.
 diff_redis = executable('diff_redis',

@@ -4,19 +4,19 @@ import subprocess
 
 import pytest
 
-from cases import BUILD
+from cases import BUILD, LOW_PRIORITY
 
 
 def simulate(*args):
     return subprocess.run(
-        [f"{BUILD}/tests/sim/sim", "--redlock", *map(str, args)],
+        [*LOW_PRIORITY, f"{BUILD}/tests/sim/sim", "--redlock", *map(str, args)],
         text=True,
         stdout=subprocess.PIPE,
         check=False,
     )
 
 
-@pytest.mark.timeout(900)  # over a minute of CPU time
+@pytest.mark.timeout(1800)  # over a minute of CPU time
 @pytest.mark.parametrize("first, seeds", [(1, 15), pytest.param(16, 100, marks=pytest.mark.slow)])
 def test_majority_protects_every_held_lock(first, seeds):
     result = simulate("--first", first, "--seeds", seeds, "--stop", 1)

@@ -4,14 +4,18 @@ import subprocess
 
 import pytest
 
-from cases import BUILD
+from cases import BUILD, LOW_PRIORITY
 
+pytestmark = pytest.mark.timeout(1800)
 SEEDS = [(1, 100), pytest.param(101, 400, marks=[pytest.mark.slow, pytest.mark.exhaustive])]
 
 
 def simulate(*args):
     return subprocess.run(
-        [f"{BUILD}/tests/sim/sim", *map(str, args)], text=True, stdout=subprocess.PIPE, check=False
+        [*LOW_PRIORITY, f"{BUILD}/tests/sim/sim", *map(str, args)],
+        text=True,
+        stdout=subprocess.PIPE,
+        check=False,
     )
 
 

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from cases import BUILD
+from cases import BUILD, LOW_PRIORITY
 
 pytestmark = pytest.mark.parametrize("store", ["cluster", "sentinel"])
 SEEDS = [(1, 30), pytest.param(31, 70, marks=[pytest.mark.slow, pytest.mark.exhaustive])]
@@ -12,14 +12,14 @@ SEEDS = [(1, 30), pytest.param(31, 70, marks=[pytest.mark.slow, pytest.mark.exha
 
 def simulate(store, *args):
     return subprocess.run(
-        [f"{BUILD}/tests/sim/sim", f"--{store}", *map(str, args)],
+        [*LOW_PRIORITY, f"{BUILD}/tests/sim/sim", f"--{store}", *map(str, args)],
         text=True,
         stdout=subprocess.PIPE,
         check=False,
     )
 
 
-@pytest.mark.timeout(900)  # a seed on Cluster takes over a second of CPU time
+@pytest.mark.timeout(1800)  # a seed on Cluster takes over a second of CPU time
 @pytest.mark.parametrize("first, seeds", SEEDS)
 def test_defaults_prevent_double_grants(store, first, seeds):
     result = simulate(store, "--first", first, "--seeds", seeds)

@@ -14,7 +14,7 @@ import pytest
 from python_binding import PROGRAMS, examples, pawl, run_python
 
 import stores
-from cases import SOURCE
+from cases import LOW_PRIORITY, SOURCE
 from package_licenses import assert_licenses_match
 
 
@@ -92,7 +92,7 @@ def test_examples_of_the_guide_sell_exactly_the_stock(redis, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(900)
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     "origin", ["clone", pytest.param("source distribution", marks=pytest.mark.other_version)]
 )
@@ -107,7 +107,7 @@ def test_pip_builds_and_installs_without_an_index(redis, tmp_path, origin):
         [requirement] = source.glob("pawl_lock-*.tar.gz")
     subprocess.run([sys.executable, "-m", "venv", venv], check=True)
     subprocess.run(
-        [venv / "bin/pip", "install", "--no-index", "--no-cache-dir", requirement],
+        [*LOW_PRIORITY, venv / "bin/pip", "install", "--no-index", "--no-cache-dir", requirement],
         cwd=source,
         env={**os.environ, "CFLAGS": "-O0"},  # a third of the time
         check=True,
