@@ -98,6 +98,7 @@ static enum outcome reply_submission(struct app *app, struct call *call, const s
         enum pawl_class kind = pawl_result_class(s->lock_error);
 
         reply_set(call, "detail", pawl_strerror(s->lock_error));
+        reply_set(call, "lockError", pawl_result_name(s->lock_error));
         json_object_set_new(
             call->reply, "storeUnreachable",
             json_boolean(kind == PAWL_CLASS_UNAVAILABLE || kind == PAWL_CLASS_INDETERMINATE));
@@ -176,6 +177,7 @@ static enum outcome get_readiness(struct app *app, struct call *call)
     int rc = pawl_lock_acquire(app->pawl, LOCK_PREFIX, &options, &lock);
     if (rc < 0 && rc != PAWL_EBUSY) { /* busy is fine: another probe is running */
         reply_set(call, "detail", pawl_error_detail());
+        reply_set(call, "lockError", pawl_result_name(rc));
         return LOCK_UNAVAILABLE;
     }
     reply_set(call, "status", "ready");

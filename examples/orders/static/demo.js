@@ -13,16 +13,24 @@ let active; // the panel that is running, and the controller that stops it
 
 function showSide(panel, side) {
   showResult(side, VIEWS[panel.section.id]);
+  // On a narrow screen the second card is out of view, so the first one quotes it and links to it.
+  const [first, second] = panel.sides;
+  if (!second) return;
+  const below = first.card.querySelector(".below");
+  below.hidden = !panel.sides.every(each => each.run && !each.isEarlier);
+  Object.assign(below.firstChild, {
+    href: `#${second.card.id}`,
+    textContent: translate("lockedBelow", second.card.querySelector(".verdict").textContent),
+  });
 }
 
-function scrollToSide(side) {
-  side.card.querySelector(".headline").scrollIntoView({block: "nearest"});
+function showAlert(node, text) {
+  // A screen reader would announce the same text again.
+  if (node.textContent !== text) node.textContent = text;
 }
 
 function showOutage() {
-  const text = outage ? translate(outage) : "";
-  // A screen reader would announce the same text again.
-  if ($("outage").textContent !== text) $("outage").textContent = text;
+  showAlert($("outage"), outage ? translate(outage) : "");
 }
 
 function showForm(panel) {
@@ -34,9 +42,10 @@ function showForm(panel) {
   for (const input of panel.inputs) {
     input.setAttribute("aria-invalid", panel.invalid.includes(input));
   }
-  panel.section.querySelector(".error").textContent = panel.invalid
-    .map(input => translate("badNumber", translate(input.name), input.min, input.max))
-    .join(" ");
+  const errors = panel.invalid.map(({name, min, max}) =>
+    translate("badNumber", translate(name), min, max),
+  );
+  showAlert(panel.section.querySelector(".error"), errors.join(" "));
 }
 
 function show() {
@@ -71,10 +80,9 @@ async function start(panel, sides) {
 
   active = {panel, controller: new AbortController()};
   show();
-  scrollToSide(sides[0]);
+  sides[0].card.querySelector(".headline").scrollIntoView({block: "nearest"});
   for (const side of sides) {
     await execute(side.run, active.controller.signal, () => showSide(panel, side));
-    if (side.run.state === "done") scrollToSide(side);
   }
   active = undefined;
   panels.forEach(showForm);
@@ -102,6 +110,16 @@ function addPanel(section, plan, switches) {
     if (active) return;
     const isChosen = side => event.submitter === both || side.locked === lock.checked;
     start(panel, sides.length === 1 ? sides : sides.filter(isChosen));
+  };
+  form.oninput = () => {
+    panel.invalid = panel.invalid.filter(input => !input.validity.valid);
+    showForm(panel);
+  };
+  // On a checkbox, Enter would press the form's first button, which ignores the switch.
+  lock.onkeydown = event => {
+    if (event.key !== "Enter") return;
+    event.preventDefault();
+    lock.click();
   };
   stop.onclick = () => active.controller.abort();
   section.hidden = false;

@@ -4,7 +4,7 @@ import {call} from "./run.js";
 const INTERVAL_MS = 1000;
 const STALL_MS = 3000;
 // The text for each kind of reply. A ready service replies with status 200, and needs none.
-const OUTAGES = {refused: "lockDown", database: "databaseDown", stopping: "serviceDown"};
+const OUTAGES = {refused: "lockDown", notReady: "lockNotReady", database: "databaseDown"};
 
 // Calls onChange() with the key of the text that describes the outage, or with undefined.
 export async function watchHealth(onChange) {

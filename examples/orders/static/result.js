@@ -31,10 +31,10 @@ function showTable(body, replies) {
   for (const reply of replies.sort((a, b) => a.number - b.number)) {
     const {section, kind} = reply;
     const row = add(body, "tr", "");
-    const code = kind === "other" ? ` (${reply.code ?? `HTTP ${reply.httpStatus}`})` : "";
+    const code = reply.lockError ?? reply.code ?? `HTTP ${reply.httpStatus}`;
     for (const cell of [
       reply.number,
-      translate(kind) + code,
+      translate(kind) + (["refused", "other"].includes(kind) ? ` (${code})` : ""),
       reply.servedBy,
       section && milliseconds(section.enterUs - section.receivedUs),
       section && milliseconds(section.leaveUs - section.enterUs),

@@ -22,6 +22,7 @@ const KINDS = {
 // A request that failed and then found its order has status 200. It counts as that failure.
 function kindOf(status, body) {
   if (body.storeUnreachable) return "unreachable";
+  if (body.lockError === "PAWL_ENOTREADY") return "notReady";
   if (status === 200 && !body.foundAfter) return body.duplicate ? "duplicate" : "created";
   return KINDS[body.foundAfter ?? body.code] ?? "other";
 }
@@ -102,15 +103,17 @@ export function realOrderPlan() {
 async function sendAll(run, stop, onChange) {
   let sent = 0;
   async function sendInTurn() {
-    while (sent < run.plan.requests) {
+    while (sent < run.plan.requests && !stop.aborted) {
       const number = ++sent;
       const order = {...run.plan.order(number), sku: run.before.sku};
-      const reply = stop.aborted ? {kind: "notSent"} : await call(run.plan.path, order);
+      const reply = await call(run.plan.path, order);
       run.replies.push({...reply, number});
       onChange();
     }
   }
   await Promise.all(Array.from({length: CONNECTIONS}, sendInTurn));
+  // onChange() redraws the whole card, so calling it for each of these would freeze the page.
+  while (sent < run.plan.requests) run.replies.push({kind: "notSent", number: ++sent});
 }
 
 export function newRun(plan) {

@@ -24,6 +24,10 @@ const TEXT = {
     "The lock server is unavailable, so the order service refuses orders that need the lock.",
     "锁服务不可用，订单服务会拒绝需要加锁的订单。",
   ],
+  lockNotReady: [
+    "The lock server is not ready, so the order service refuses orders that need the lock.",
+    "锁服务尚未就绪，订单服务会拒绝需要加锁的订单。",
+  ],
   databaseDown: [
     "The database is unavailable, so the order service cannot record orders.",
     "数据库不可用，订单服务无法保存订单。",
@@ -64,6 +68,7 @@ const TEXT = {
   unlocked: ["Without the lock", "不加锁"],
   locked: ["With the lock", "加锁"],
   earlier: ["Earlier run", "之前的结果"],
+  lockedBelow: ["↓ With the lock: {0}", "↓ 加锁：{0}"],
   saleCaption: ["Stock {0} · Buyers {1} · {2}", "库存 {0} · 买家 {1} · {2}"],
   duplicateCaption: ["Order {0} · {1}", "订单 {0} · {1}"],
   sold: ["Sold", "售出"],
@@ -95,9 +100,9 @@ const TEXT = {
     "Oversold by {0}: several buyers read the same stock, and overwrote each other's updates.",
     "超卖 {0} 件：多个买家读到了相同的库存，又互相覆盖了扣减结果。",
   ],
-  saleMiscounted: [
-    "The stock is wrong: it should be {0}. Buyers overwrote each other's updates.",
-    "库存不正确：应剩余 {0} 件。买家互相覆盖了扣减结果。",
+  wrongStock: [
+    "The stock is wrong: it should be {0}, but some deductions were overwritten.",
+    "库存不正确：应剩余 {0} 件，但部分扣减被并发请求覆盖了。",
   ],
   saleGood: [
     "Nothing was oversold. The lock let one buyer in at a time, across all instances.",
@@ -141,6 +146,7 @@ const TEXT = {
   insideMs: ["Inside, ms", "临界区（毫秒）"],
 
   // Each kind of reply has a name, and a note that explains it. See kindOf() in run.js.
+  // A note stands below the run's totals, so it must say that it describes only one request.
   created: ["Created", "已创建"],
   createdNote: ["The request created an order.", "请求创建了一个订单。"],
   excess: ["Created in excess", "多创建"],
@@ -160,28 +166,35 @@ const TEXT = {
   ],
   busy: ["Lock busy", "锁被占用"],
   busyNote: [
-    "Other requests held the lock, so this one gave up and created no order.",
-    "锁被其他请求占用，这个请求放弃等待，没有创建订单。",
+    "Other requests held the lock, so this one gave up.",
+    "锁被其他请求占用，这个请求放弃了等待。",
   ],
   unreachable: ["Lock server unreachable", "锁服务无法连接"],
   unreachableNote: [
-    "The server that keeps the locks, such as Redis, did not reply, so no order was created.",
-    "保存锁的服务（例如 Redis）没有响应，因此没有创建订单。",
+    "The server that keeps the locks, such as Redis, did not reply, so the request was rejected.",
+    "保存锁的服务（例如 Redis）没有响应，因此这个请求被拒绝。",
+  ],
+  notReady: ["Lock server not ready", "锁服务尚未就绪"],
+  notReadyNote: [
+    "The lock server grants no locks yet, so the request was rejected. After a restart or a " +
+      "failover, that is normal until earlier locks have expired. Try again shortly.",
+    "锁服务暂不授予锁，因此这个请求被拒绝。重启或主从切换后，需要等之前的锁过期，这是正常现象。" +
+      "请稍后重试。",
   ],
   refused: ["Lock server refused", "锁服务拒绝加锁"],
   refusedNote: [
-    "The lock server replied with an error, such as a wrong password, so no order was created.",
-    "锁服务返回了错误（例如密码不正确），因此没有创建订单。",
+    "The lock server replied to the request with an error, whose code is in the table below.",
+    "锁服务对这个请求返回了错误，错误码见下方表格。",
   ],
   lost: ["Lock lost", "锁已失效"],
   lostNote: [
-    "The request lost its lock before it could write, so it created no order.",
-    "请求在写入之前失去了锁，因此没有创建订单。",
+    "The request lost its lock, so it wrote nothing.",
+    "这个请求失去了锁，因此没有写入数据。",
   ],
   database: ["Database unavailable", "数据库不可用"],
   databaseNote: [
-    "The service could not use its database, so the request created no order.",
-    "订单服务无法访问数据库，请求没有创建订单。",
+    "The service could not use its database, so the request was rejected.",
+    "订单服务无法访问数据库，因此这个请求被拒绝。",
   ],
   unknown: ["Commit not confirmed", "提交结果未确认"],
   unknownNote: [

@@ -41,37 +41,37 @@ export function measure(run) {
   };
 }
 
-// What differs between the two demonstrations. harm() returns a translation key and its values.
-// wrong() returns whether each figure is wrong.
+// What differs between the two demonstrations. wrong() returns {figure: explanation}, with false for
+// a figure that is right. So the verdict explains each figure that the card shows in red.
 export const VIEWS = {
   sale: {
     figures: ["sold", "left", "oversold", "concurrent"],
     keyFigure: "oversold",
     caption: (plan, time) => translate("saleCaption", plan.limit, plan.requests, time),
-    harm({oversold, left, expectedLeft}) {
-      if (oversold > 0) return ["saleOversold", oversold];
-      return left === expectedLeft ? undefined : ["saleMiscounted", expectedLeft];
-    },
-    wrong: ({oversold, left, expectedLeft}) => ({oversold, left: left !== expectedLeft}),
+    wrong: ({oversold, left, expectedLeft}) => ({
+      oversold: oversold > 0 && translate("saleOversold", oversold),
+      left: left !== expectedLeft && translate("wrongStock", expectedLeft),
+    }),
     good: "saleGood",
   },
   duplicate: {
     figures: ["orders", "repeats", "stockChange", "concurrent"],
     keyFigure: "orders",
     caption: (plan, time) => translate("duplicateCaption", plan.orderId, time),
-    harm: ({orders}) => (orders > 1 ? ["duplicateRepeated", orders] : undefined),
     // Other customers also change the real stock, so only a repeated order makes it suspect.
     wrong: ({orders, left, expectedLeft}) => ({
-      orders: orders > 1,
-      stockChange: orders > 1 && left !== expectedLeft,
+      orders: orders > 1 && translate("duplicateRepeated", orders),
+      stockChange: orders > 1 && left !== expectedLeft && translate("wrongStock", expectedLeft),
     }),
     good: "duplicateGood",
   },
 };
 
-// Returns {figure: whether it is wrong}. Without the lock, requests are expected to overlap.
+// Returns {figure: explanation or false}. Without the lock, requests are expected to overlap.
 export function findWrong(view, locked, figures) {
-  return figures ? {...view.wrong(figures), concurrent: locked && figures.concurrent > 1} : {};
+  if (!figures) return {};
+  const concurrent = locked && figures.concurrent > 1 && translate("overlap");
+  return {...view.wrong(figures), concurrent};
 }
 
 // Returns a tone and a text. Only a locked run in which every request was served is "good".
@@ -90,17 +90,17 @@ export function judge(view, locked, run, figures) {
   const failed = run.replies.filter(reply => !NORMAL_KINDS.includes(reply.kind));
   const causes = [...new Set(failed.map(reply => translate(reply.kind)))].join(translate("comma"));
   const sent = run.plan.requests - countKinds(run.replies).notSent;
+  const {concurrent, ...totals} = findWrong(view, locked, figures);
   // A request that has lost its lock also overlaps the next one, and is reported as a failure.
-  const overlap = failed.length === 0 && findWrong(view, locked, figures).concurrent;
-  const harm = (figures && view.harm(figures)) ?? (overlap && ["overlap"]);
+  const harm = [...Object.values(totals), failed.length === 0 && concurrent].filter(Boolean);
   const problems = [
     sent < run.plan.requests && translate("stopped", sent, run.plan.requests),
-    harm && translate(...harm),
+    ...harm,
     failed.length > 0 && translate("incomplete", failed.length, sent, causes),
     !figures && translate("noTotals", translate(run.after.kind)),
   ].filter(Boolean);
   if (problems.length > 0) {
-    return [harm ? "bad" : "warning", problems.join(translate("sentenceGap"))];
+    return [harm.length > 0 ? "bad" : "warning", problems.join(translate("sentenceGap"))];
   }
   if (figures.sold === 0) return ["warning", translate("duplicateSoldOut")];
   if (!locked) return ["warning", translate("lucky")];

@@ -49,6 +49,18 @@ const box = document.querySelector(arguments[0]).getBoundingClientRect();
 return box.top >= 0 && box.bottom <= innerHeight;
 """
 
+OVERLAP = """
+const [a, b] = [...arguments].map(name => document.querySelector(name).getBoundingClientRect());
+return a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom;
+"""
+
+# Each redraw of a card replaces its verdict once.
+COUNT_REDRAWS = """
+window.redraws = 0;
+new MutationObserver(changes => redraws += changes.length)
+  .observe(document.querySelector(`#${arguments[0]} .verdict`), {childList: true});
+"""
+
 # Chinese prose may wrap between any two characters. A Chinese label may wrap only at punctuation.
 BROKEN_WORDS = """
 const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), broken = [];
@@ -195,6 +207,9 @@ class OrderPage:
 
     def is_in_view(self, selector: str) -> bool:
         return bool(self.driver.execute_script(IS_IN_VIEW, selector))
+
+    def overlap(self, first: str, second: str) -> bool:
+        return bool(self.driver.execute_script(OVERLAP, first, second))
 
     def expire_timeouts(self) -> None:
         self.driver.execute_script("expireTimers()")

@@ -9,7 +9,14 @@ from itertools import product
 from pathlib import Path
 
 import pytest
-from order_page import ALL_TEXT, BROKEN_WORDS, LAYOUT_PROBLEMS, LOW_CONTRAST, OrderPage
+from order_page import (
+    ALL_TEXT,
+    BROKEN_WORDS,
+    COUNT_REDRAWS,
+    LAYOUT_PROBLEMS,
+    LOW_CONTRAST,
+    OrderPage,
+)
 
 from browser import chromium
 from orders_harness import Instance
@@ -128,6 +135,10 @@ def test_duplicate_submission_with_and_without_the_lock(page: OrderPage, start: 
     assert (unlocked.tone, orders + duplicates) == ("bad", 20)
     assert page.say(f"created {orders} times", f"被创建了 {orders} 次") in unlocked.verdict
     assert page.red_figures("duplicate-unlocked") - {"stockChange"} == {"orders"}
+    is_explained = (
+        page.say(f"should be {100 - orders}", f"应剩余 {100 - orders} 件") in unlocked.verdict
+    )
+    assert is_explained == ("stockChange" in page.red_figures("duplicate-unlocked"))
     assert instances[0].stock() == 100
 
 
@@ -204,6 +215,7 @@ def test_outage_in_the_middle_of_a_run_is_named(
     assert card.replies == {created: 1, unreachable: requests - 1}
     assert (card.tone, card.figures[0]) == ("warning", "1")
     assert str(requests - 1) in card.verdict and unreachable in card.verdict
+    assert page.say("no order", "没有创建订单") not in page.find(f"#{panel}-locked").text
     page.click(page.find(f"#{panel}-locked summary"))
     assert page.find(f"#{panel}-locked tbody").text.count(unreachable) == requests - 1
 
@@ -233,6 +245,22 @@ def test_store_that_refuses_is_not_called_unreachable(
     assert page.card("sale-locked").replies == {
         page.say("Lock server refused", "锁服务拒绝加锁"): 30
     }
+    page.click(page.find("#sale-locked summary"))
+    assert page.find("#sale-locked tbody").text.count("(PAWL_EAUTH)") == 30
+
+
+def test_recovery_after_a_restart_is_explained(
+    page: OrderPage, start: Start, redis: RedisServer
+) -> None:
+    redis.restart()
+    page.open(start("--demo", "--wait-ms=0", f"--url={redis.url}?recovery_period=10m").port)
+    page.await_outage(page.say("The lock server is not ready", "锁服务尚未就绪"))
+    page.fill(buyers=1)
+    page.run("sale")
+    assert page.card("sale-locked").replies == {
+        page.say("Lock server not ready", "锁服务尚未就绪"): 1
+    }
+    assert page.say("After a restart", "重启") in page.find("#sale-locked .replies").text
 
 
 def test_silent_service_times_out(page: OrderPage, start: Start) -> None:
@@ -276,6 +304,7 @@ def test_stop_reports_what_the_service_recorded(
 ) -> None:
     service = start("--demo", "--db-busy-ms=60000")
     page.open(service.port)
+    page.fill(buyers=200)
     page.hold_requests_after_the_first()
     page.press("sale", "both")
     created = page.say("Created", "已创建")
@@ -284,6 +313,7 @@ def test_stop_reports_what_the_service_recorded(
         db.execute("BEGIN IMMEDIATE")  # Five orders cannot commit until after the stop.
         page.send_held_requests()
         service.await_metric("pawl_orders_requests", 5)
+        page.driver.execute_script(COUNT_REDRAWS, "sale-unlocked")
         page.press("sale", "stop")
         assert page.say("Stopping", "正在停止") in page.card("sale-unlocked").verdict
         db.rollback()
@@ -292,8 +322,9 @@ def test_stop_reports_what_the_service_recorded(
         sold, left = db.execute(query).fetchone()
     card = page.card("sale-unlocked")
     assert (sold, card.figures[:2]) == (6, ["6", str(left)])
-    assert card.replies == {created: 6, page.say("Not sent", "未发送"): 24}
-    assert page.say("after 6 of 30 requests", "30 个请求中发出了 6 个") in card.verdict
+    assert card.replies == {created: 6, page.say("Not sent", "未发送"): 194}
+    assert page.driver.execute_script("return redraws") < 20, "the page froze while it redrew"
+    assert page.say("after 6 of 200 requests", "200 个请求中发出了 6 个") in card.verdict
     assert page.say("before it sent an order", "未发出任何订单") in page.card("sale-locked").verdict
     assert page.driver.switch_to.active_element == page.find("#sale [name=one]")
 
@@ -313,10 +344,9 @@ def test_bad_input_is_explained_and_sends_nothing(page: OrderPage, start: Start)
             )
             assert page.driver.switch_to.active_element == page.find("[aria-invalid=true]")
         page.fill(**{field: 1})
+        assert page.visible("#sale .error:not(:empty), [aria-invalid=true]") == []
     sent = "return performance.getEntriesByType('resource').filter(r => r.name.includes('/demo/'))"
     assert page.driver.execute_script(sent) == []
-    page.run("sale")
-    assert page.find("#sale .error").text == ""
 
 
 def test_keyboard_alone_runs_a_sale(page: OrderPage, start: Start) -> None:
@@ -324,8 +354,13 @@ def test_keyboard_alone_runs_a_sale(page: OrderPage, start: Start) -> None:
     page.open(start("--demo", *PATIENT).port)
     # The three links and buttons of the navigation come first. A field that gets the focus
     # selects its value.
-    page.type(tab * 4 + "2" + tab + "1" + tab * 2 + " " + tab + enter)
+    page.type(tab * 4 + "2" + tab + "1" + tab * 2 + " ")
+    for is_on in (True, False):
+        page.type(enter)
+        assert page.find("#sale [name=lock]").is_selected() == is_on
+    page.type(tab + enter)
     page.await_end()
+    assert page.card("sale-locked").figures == NO_FIGURES
     assert page.card("sale-unlocked").figures == ["1", "1", "0", "1"]
     assert page.driver.switch_to.active_element == page.find("#sale [name=one]")
     page.type(tab + enter)
@@ -371,16 +406,31 @@ def test_language_survives_a_reload(page: OrderPage, start: Start) -> None:
         assert page.find("html").get_attribute("lang") == expected
 
 
-def test_new_result_comes_into_view_on_a_phone(page: OrderPage, start: Start) -> None:
+def test_both_results_and_stop_are_in_view_on_a_phone(
+    page: OrderPage, start: Start, redis: RedisServer
+) -> None:
+    stop = "#sale [name=stop]"
     page.emulate("light", 320, 568)
     page.open(start("--demo", *PATIENT).port)
     page.fill(stock=1, buyers=2)
     page.hold_requests_after_the_first()
     page.press("sale", "both")
-    assert page.is_in_view("#sale-unlocked .verdict") and page.is_in_view("#sale [name=stop]")
+    assert page.is_in_view("#sale-unlocked .verdict") and page.is_in_view(stop)
     page.send_held_requests()
     page.await_end()
-    assert page.is_in_view("#sale-locked h3") and page.is_in_view("#sale-locked .verdict")
+    assert page.is_in_view("#sale-unlocked .headline")
+    link = page.find("#sale-unlocked .headline a")
+    assert page.card("sale-locked").verdict in link.text
+    link.click()
+    assert page.is_in_view("#sale-locked .headline")
+
+    page.hold_requests_after_the_first()
+    page.press("sale", "both")
+    redis.kill()
+    page.await_outage(page.say("The lock server is unavailable", "锁服务不可用"))
+    page.driver.execute_script("scrollTo(0, 0)")
+    assert page.is_in_view(stop)
+    assert not page.overlap(stop, "nav") and not page.overlap(stop, "#outage")
 
 
 def test_page_is_legible_in_both_color_schemes_and_on_a_phone(
