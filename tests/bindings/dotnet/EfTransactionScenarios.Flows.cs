@@ -149,6 +149,17 @@ public sealed partial class EfTransactionScenarios
         Assert.Equal(0, Sold);
     });
 
+    [Fact(Explicit = true)]
+    public Task ParallelCallsEnterAfterAHelperThatEndedBeforeItWasAwaited() => locks.RunInScopeAsync(async () =>
+    {
+        await using var transaction = await db.Database.BeginTransactionAsync();
+        var first = Task.Run(() => ReserveAsync(db));
+        await Eventually(() => first.IsCompleted);
+        await Task.WhenAll(first, ReserveAsync(db), ReserveAsync(db));
+        await transaction.CommitAsync();
+        Assert.Equal(3, Sold);
+    });
+
     [Theory(Explicit = true), InlineData("blocking", false), InlineData("blocking", true), InlineData("Result", false), InlineData("wrapper", false)]
     public Task AParallelJobOfTheScopeWaitsAfterAHelper(string helper, bool blocking) => locks.RunInScopeAsync(async () =>
     {

@@ -12,9 +12,15 @@ internal static class KeptLockEntry
     {
         object? awaiter = handle.Awaiter;
         new ReentryFrame(transaction).JoinFlow(awaiter);
+        if (scope is null)
+            return;
         // While a scope is starting, the running task is that of the scope's caller.
-        if (scope is not null)
-            transaction.LastCallers = AwaitChain.CallersOf(handle.Receiver ?? awaiter ?? (scope.Holder is BlockingHolder ? null : RuntimeInternals.RunningTask));
+        var holder = handle.Receiver ?? awaiter ?? (scope.Holder is BlockingHolder ? null : RuntimeInternals.RunningTask);
+        var callers = AwaitChain.CallersOf(holder);
+        // After 'var sale = SellAsync(); await OtherAsync();' the chain ends early too, but there is no parallel job.
+        var isInFork = !callers.Contains(scope.Holder) && AwaitChain.FindInnermostState(scope.Holder).IsFork;
+        transaction.LastCallers = isInFork ? AwaitChain.CallersOf(holder) : callers; // the scope may just have reached its await
+        transaction.MayBeOneOfSeveralJobs = isInFork || callers is [];
     }
 
     /// <summary>
@@ -32,7 +38,8 @@ internal static class KeptLockEntry
         var isLent = () => frames is [.., { Scope.Holder: null, Holder: null }] && (method is not null || transaction.LastCallers is not []);
         // .NET does not tell which async method has called a blocking helper. If the scope awaits parallel jobs, the caller
         // may be another job than the one with the transaction.
-        var mayBeOtherJob = () => method is null && RunningCallerOf(transaction) is null && AwaitChain.FindInnermostState(frames[0].Holder).IsFork;
+        var mayBeOtherJob = () => method is null && transaction.MayBeOneOfSeveralJobs && RunningCallerOf(transaction) is null
+            && AwaitChain.FindInnermostState(frames[0].Holder).IsFork;
         return frames is [] ? Task.FromResult(false) : ReentryWait.UntilOneIsWaitingAsync(frames, isLent, mayBeOtherJob, wait);
     }
 

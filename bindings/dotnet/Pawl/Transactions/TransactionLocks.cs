@@ -35,6 +35,9 @@ internal abstract class TransactionLocks
     /// <summary>See <see cref="KeptLockEntry"/>.</summary>
     public Task[] LastCallers { get; set; } = [];
 
+    /// <summary>True unless the last holder is known not to have run in one of several parallel jobs of its scope.</summary>
+    public bool MayBeOneOfSeveralJobs { get; set; } = true;
+
     /// <summary>The acquires that wait to enter a kept lock. A thread that is blocked in one is not waiting for another.</summary>
     public ReentryWaiters Waiters => LazyInitializer.EnsureInitialized(ref field!, () => new());
 
