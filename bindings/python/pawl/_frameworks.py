@@ -36,7 +36,7 @@ def refuse_in_sync_dependency(caller: FrameType) -> None:
     """
     if "fastapi" not in sys.modules or not (frames := _frames_of_sync_dependency(caller)):
         return
-    if not any(_ends_before_yield(frame.f_code.co_filename, frame.f_lineno) for frame in frames):
+    if not any(ends_before_yield(frame.f_code.co_filename, frame.f_lineno) for frame in frames):
         raise UsageError(
             "a lock that is held across the `yield` of a `def` dependency can deadlock FastAPI's "
             f"thread pool. {FASTAPI_REPLACEMENT}"
@@ -62,13 +62,13 @@ def _frames_of_sync_dependency(frame: FrameType | None) -> list[FrameType]:
 
 
 @functools.cache
-def _ends_before_yield(filename: str, line: int) -> bool:
+def ends_before_yield(filename: str, line: int) -> bool:
     """Return whether the line is in a `with` statement that contains no `yield`.
 
     The result is False if the source file is not available.
     """
     return any(
-        isinstance(node, ast.With)
+        isinstance(node, (ast.With, ast.AsyncWith))
         and node.lineno <= line <= (node.end_lineno or 0)
         and not any(isinstance(inner, (ast.Yield, ast.YieldFrom)) for inner in ast.walk(node))
         for node in ast.walk(ast.parse("".join(linecache.getlines(filename))))

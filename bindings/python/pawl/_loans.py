@@ -17,6 +17,7 @@ from collections.abc import Collection, Iterator
 from . import _awaiting
 from . import _native as native
 from ._block import Block, TransactionBlock, blocks_with_names, enclosing_blocks
+from ._frameworks import ends_before_yield
 from ._hold import Hold
 from ._owner import scope_owner
 
@@ -171,11 +172,20 @@ class Reentry:
 
 
 def allows_reentry(outer: Block, handle: Hold, block: Block | None) -> bool:
-    """Return whether the option `reentrant` lets the acquire of `handle` re-enter `outer`."""
+    """Return whether the acquire of `handle` may re-enter `outer`, which admits its caller."""
     # A transaction cannot release a lock early, so it must not wait for a name that it already has.
     if isinstance(outer, TransactionBlock) and isinstance(block, TransactionBlock):
         return True
-    return outer.hold._settings.reentrant and handle._settings.reentrant
+    is_reentrant = outer.hold._settings.reentrant and handle._settings.reentrant
+    return is_reentrant and not are_rival_generators(outer, block)
+
+
+def are_rival_generators(outer: Block, block: Block | None) -> bool:
+    """Return whether two blocks would take turns at each `yield`, as in zip(sell(), sell())."""
+    if not (block and (own := block.generator) and outer.generator and outer.belongs_to_caller()):
+        return False
+    is_suspended = outer.generator.f_back is None
+    return is_suspended and not ends_before_yield(own.f_code.co_filename, own.f_lineno)
 
 
 def _enclosing_holds() -> set[Hold]:

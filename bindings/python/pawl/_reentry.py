@@ -11,7 +11,7 @@ from . import _native as native
 from ._block import Block, TransactionBlock, blocks_with_names
 from ._errors import LockBusy, UsageError, describe
 from ._hold import Hold, Settings
-from ._loans import Reentry, allows_reentry
+from ._loans import Reentry, allows_reentry, are_rival_generators
 from ._owner import Owner, scope_owner
 from ._task import current_task
 from ._transaction import keys_of
@@ -101,7 +101,12 @@ def explain_own_hold(error: LockBusy, handle: Hold, block: Block | None) -> None
         return
     request = _request.current.get()
     blocks = [outer for outer in blocks_with_names(handle) if not outer.hold._find_loss()]
-    if any(outer.is_open and not allows_reentry(outer, handle, block) for outer in blocks):
+    if any(are_rival_generators(outer, block) for outer in blocks):
+        hint = (
+            "A suspended generator holds it. Finish that generator first, or hold the lock around "
+            "both generators instead of inside them"
+        )
+    elif any(outer.is_open and not allows_reentry(outer, handle, block) for outer in blocks):
         hint = "An enclosing block holds it, and reentrant=False forbids re-entry"
     elif request and request.keeps_a_name_of(handle):
         hint = (

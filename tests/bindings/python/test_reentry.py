@@ -160,6 +160,60 @@ def test_collected_generator_holds_its_lock_until_its_block_ends(client):
     await_true(lambda: is_free(client, "k"), "the release")
 
 
+def sell(client, wrap=lambda lock: lock):
+    with wrap(client.lock("k", wait=0)):
+        yield
+
+
+@contextlib.contextmanager
+def passing_on(lock):
+    with lock:
+        yield
+
+
+@pytest.mark.parametrize("wrap", [lambda lock: lock, passing_on], ids=["plain", "contextmanager"])
+def test_two_suspended_generators_exclude_each_other(client, wrap):
+    first, second = sell(client, wrap), sell(client, wrap)
+    next(first)
+    with pytest.raises(pawl.LockBusy, match="A suspended generator holds it"):
+        next(second)
+    first.close()
+
+
+def test_two_suspended_async_generators_exclude_each_other(client):
+    async def stream():
+        async with client.lock("k", wait=0):
+            yield
+
+    async def main():
+        async with contextlib.aclosing(stream()) as first:
+            await anext(first)
+            with pytest.raises(pawl.LockBusy, match="A suspended generator holds it"):
+                await anext(stream())
+
+    asyncio.run(main())
+
+
+def test_code_that_cannot_take_turns_with_a_generator_reenters_its_lock(client):
+    def recurse(depth):
+        with client.lock("k", wait=0) as handle:
+            yield from recurse(depth - 1) if depth else [handle.hold_count]
+
+    def consume():
+        for _ in sell(client):
+            with client.lock("k", wait=0) as handle:
+                count = handle.hold_count
+            yield count
+
+    assert list(recurse(2)) == [3]
+    assert list(consume()) == [2]
+    for _ in sell(client):
+        with passing_on(client.lock("k", wait=0)), client.lock("k", wait=0) as handle:
+            assert handle.hold_count == 3
+    with passing_on(client.lock("k")):
+        assert list(sell(client)) == [None]
+
+
 # ---- Deep re-entry ----
 
 
