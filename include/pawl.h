@@ -256,6 +256,7 @@ enum pawl_log_kind {
      * PAWL_LOG_KIND_LOCK_LOST. */
     PAWL_LOG_KIND_MAX_HOLD_LOST,
     PAWL_LOG_KIND_PRIVATE_FOLDER, /* A file store's folder is not shared with other containers. */
+    PAWL_LOG_KIND_LONG_HOLD,      /* A lock without a max_hold_ms has been held for 180 s. */
 };
 
 /* Receives one log line, without a newline and without secrets, on pawl's log thread. The line is
@@ -350,13 +351,12 @@ struct pawl_client_options {
      * command_timeout_ms for each reply, so that a server that is merely slow can be reached. */
     int64_t connect_timeout_ms;
     /* Time limit for a reply. If it passes, the client replaces the connection. The backoff before
-     * a reconnect or a repeated renewal never exceeds this time either. 50 to 60000. Keep it below
-     * a third of the shortest lease, so that a renewal without a reply can be retried before the
-     * lease ends.
+     * a reconnect or a repeated renewal never exceeds this time either. 50 to 60000. A value that
+     * you set must be below a third of the shortest lease, so that a renewal can be retried in
+     * time.
      *
-     * The default is 4500. If the client renews only leases below 9000, the default drops to half
-     * of the longest lease, but not below 1000 or two round trips. After a longer lease has ended,
-     * the timeout drops again only once the client holds a single lock. */
+     * The default is 4500. While the client renews a lease below 9000, it replaces a connection
+     * that has died after half of that lease, but not before 1000 or two round trips. */
     int64_t command_timeout_ms;
     /* How long a release waits for the store's confirmation. Up to 60000, or PAWL_NO_WAIT. Default
      * 4500, or command_timeout_ms if that is longer. With the default, or a value up to 5000, a
@@ -367,7 +367,7 @@ struct pawl_client_options {
      * struct pawl_lock_options at 0. That struct documents their meanings and ranges. */
     int64_t lease_ms;    /* The lease. Default 30000. */
     int64_t wait_ms;     /* The wait timeout. Default 5000. */
-    int64_t max_hold_ms; /* The maximum hold time. Default 180000. */
+    int64_t max_hold_ms; /* The maximum hold time. Default 24 hours; see PAWL_SHORT_HOLD. */
     int64_t grace_ms;    /* The grace period after the maximum hold time. Default 5000. */
 };
 
@@ -601,7 +601,9 @@ enum pawl_event {
     PAWL_EVENT_AT_RISK,   /* Renewals fail and the lease ends soon. The result is the error. */
     PAWL_EVENT_RECOVERED, /* A renewal succeeded after AT_RISK. The result is PAWL_OK. */
     PAWL_EVENT_EXPIRING,  /* The maximum hold time is reached. The result is PAWL_EXPIRING. */
-    PAWL_EVENT_LOST       /* The lock is lost. The result is a PAWL_ELOST_* value. */
+    PAWL_EVENT_LOST,      /* The lock is lost. The result is a PAWL_ELOST_* value. */
+    /* A lock with the default maximum hold time has been held for 180 s. The result is PAWL_OK. */
+    PAWL_EVENT_LONG_HOLD
 };
 
 /* Receives a lock's events on pawl's event thread, from when the acquire delivers the handle until
@@ -614,8 +616,12 @@ typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event
  * Because no renewal checks the lock, pawl_lock_check() may not notice that the store has lost
  * it. */
 #define PAWL_NO_RENEW 1u
+/* Lock flag for work that should be short, such as a web request: the default maximum hold time is
+ * 180 s, or the lease if that is longer, instead of 24 hours. It has no effect if the lock or the
+ * client sets max_hold_ms, or while another handle of the same owner and client lacks the flag. */
+#define PAWL_SHORT_HOLD 2u
 /* Every valid lock flag. */
-#define PAWL_LOCK_FLAGS_ALL PAWL_NO_RENEW
+#define PAWL_LOCK_FLAGS_ALL (PAWL_NO_RENEW | PAWL_SHORT_HOLD)
 
 /* How many owners can hold a lock at once. In every mode, each owner that holds the lock has its
  * own lease and fencing token. With PAWL_CAP_FIFO, the waiters of all modes share one queue, in the
@@ -656,12 +662,15 @@ struct pawl_lock_options {
     int64_t wait_ms;
     /* The maximum hold time, which stops hung work from keeping the lock for ever: lease_ms to
      * PAWL_MAX_HOLD_MAX_MS, or PAWL_UNLIMITED. After this time renewal stops, and the holder gets
-     * PAWL_EVENT_EXPIRING. A warning is logged after two thirds of the time. */
+     * PAWL_EVENT_EXPIRING. A warning is logged after two thirds of the time.
+     *
+     * With the default of 24 hours, a hold of 180 s is also logged. From then on, pawl_inspect()
+     * and the statistics report it as a long hold if somebody else wants the lock. */
     int64_t max_hold_ms;
     /* The grace period: how long the holder has to stop its work after PAWL_EVENT_EXPIRING, before
      * pawl releases the lock. Up to 60000, or PAWL_NO_GRACE. It is capped at lease_ms / 3. */
     int64_t grace_ms;
-    unsigned flags;         /* 0 or PAWL_NO_RENEW. */
+    unsigned flags;         /* PAWL_NO_RENEW, PAWL_SHORT_HOLD, both, or 0. */
     pawl_event_cb on_event; /* Receives the lock's events, such as its loss. May be NULL. */
     void *on_event_arg;     /* Passed to on_event. */
     enum pawl_mode mode;    /* Default PAWL_MODE_EXCLUSIVE. */
@@ -814,6 +823,19 @@ int64_t pawl_lock_max_hold_remaining_ms(struct pawl_lock *lock);
 int64_t pawl_lock_max_hold_ms(const struct pawl_lock *lock);
 
 /**
+ * Set or clear the flag PAWL_SHORT_HOLD of a held lock.
+ *
+ * Clear it if the work outlives its request. Set it if the program has lost the means to release
+ * the handle. The limit still counts from the grant, so the grace period can begin at once.
+ *
+ * @param is_short 1 to set the flag, or 0 to clear it.
+ * @retval PAWL_OK     The change takes effect shortly. It has none on an expiring or released lock.
+ * @retval PAWL_ENOMEM Nothing has changed.
+ * @note Thread-safe. Does not block.
+ */
+int pawl_lock_set_short_hold(struct pawl_lock *lock, int is_short);
+
+/**
  * Get the fencing token.
  *
  * Every new grant of a lock has a larger token, so a resource can use the token to reject a holder
@@ -893,9 +915,9 @@ int pawl_lock_extend(struct pawl_lock *lock, int64_t lease_ms);
  * gets no warning and no PAWL_EVENT_EXPIRING. A lock that is already expiring stays so.
  *
  * Once the maximum hold time has passed, pawl checks the store for waiters twice a second. The
- * first waiter starts the grace period. So does an acquire through this client that finds the lock
- * busy, or a store that answers no check for a whole lease. A try through another client is
- * noticed only on Redis and Redlock, and only if the lock has a single holder.
+ * first waiter starts the grace period. So does a try, or a store that answers no check for a whole
+ * lease. A try through another client is noticed only if the lock has a single holder. The default
+ * limit of a kept lock is 180 s from the end of its work, or with PAWL_SHORT_HOLD from the grant.
  *
  * A re-entry into a kept lock restarts the maximum hold time, but a waiter still ends the lock
  * after the original time. If max_hold_ms has shortened the default lease, a lock that is kept

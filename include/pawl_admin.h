@@ -58,6 +58,9 @@ struct pawl_owner_info {
      * that has called pawl.assert_held() for it is still open. remaining_ms is then 0. */
     int in_transaction;
     int fixed_lease; /* 1 if acquired with PAWL_NO_RENEW, so that no renewal is expected. */
+    /* 1 if the holder has set no maximum hold time, has held the lock for over 180 s, and somebody
+     * waits for the lock or has tried it since. Its work may hang. */
+    int long_hold;
 };
 
 /* A snapshot of a held lock. It owns everything it points to. Later versions may append members. */
@@ -334,9 +337,9 @@ struct pawl_hist {
  */
 int64_t pawl_hist_bound_ms(int bucket);
 
-/* A client's statistics. The members held and waiting are current values, and all others are totals
- * since the client was opened. A successful multi-key acquire counts once for each name, and an
- * unsuccessful one counts once. Its intermediate attempts are not counted as acquires. */
+/* A client's statistics. The members held, waiting and long_holds are current values, the rest
+ * totals since the client was opened. A successful multi-key acquire counts once for each name, and
+ * an unsuccessful one counts once. Its intermediate attempts are not counted as acquires. */
 struct pawl_stats {
     size_t size;               /* The caller sets it to sizeof(struct pawl_stats). */
     uint64_t acquires;         /* Successful acquires. */
@@ -360,6 +363,7 @@ struct pawl_stats {
     uint64_t waiting;          /* Pending acquires, including those that wait in this client. */
     struct pawl_hist wait_ms;  /* From the acquire call to the grant. */
     struct pawl_hist hold_ms;  /* From the grant to the release or loss. */
+    uint64_t long_holds;       /* Locks held now that others want: see pawl_owner_info.long_hold. */
 };
 
 /**

@@ -11,7 +11,7 @@ Redis scripts cannot load modules, and every definition costs time on every call
   call, unless they are already in scope. An import inside a branch costs other branches nothing.
   A function can use the same line for callees that it rarely needs.
 - Constants are replaced by their values. They are the result codes of pawl.h, the PAWLI_* macros
-  of format.h without that prefix, and each top-level "local UPPER_CASE = value" in lib/*.lua.
+  of SHARED_HEADERS without that prefix, and each top-level "local UPPER_CASE = value" in lib/*.lua.
   tostring(constant) and concatenations of string literals are evaluated here.
 - Indentation and whole-line comments are removed.
 """
@@ -23,7 +23,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 PUBLIC_HEADER = ROOT / "include/pawl.h"
-FORMAT_HEADER = ROOT / "src/backend/redis/protocol/format.h"
+SHARED_HEADERS = [ROOT / "src/backend/redis/protocol/format.h", ROOT / "src/backend/lifetime.h"]
 STRING = r"""'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*\""""
 
 
@@ -38,9 +38,8 @@ def c_constants():
     """Return the constants shared with C, as a mapping from name to Lua literal."""
     results = re.findall(r"\bX\((\w+), (-?\d+),", PUBLIC_HEADER.read_text(encoding="utf-8"))
     public = [("PAWL_" + name, value) for name, value in results]
-    shared = re.findall(
-        r'#define PAWLI_(\w+) +(?:\w*\()?(-?\d+|"[^"]*")', FORMAT_HEADER.read_text(encoding="utf-8")
-    )
+    text = "".join(header.read_text(encoding="utf-8") for header in SHARED_HEADERS)
+    shared = re.findall(r'#define PAWLI_(\w+) +(?:\w*\()?(-?\d+|"[^"]*")', text)
     return {name: value.replace('"', "'") for name, value in public + shared}
 
 
@@ -160,7 +159,7 @@ def write_c(output, depfile, paths):
         + "    NULL,\n};\n",
         encoding="ascii",
     )
-    inputs = [PUBLIC_HEADER, FORMAT_HEADER, *paths]
+    inputs = [PUBLIC_HEADER, *SHARED_HEADERS, *paths]
     for folder in {path.parent for path in paths}:
         inputs += Library(folder).paths
     names = " ".join(str(path).replace(" ", "\\ ") for path in inputs)

@@ -69,6 +69,13 @@ groups:
           summary: Work on {{ $labels.instance }} reached its maximum hold time.
           runbook: docs/troubleshooting.md#a-lock-was-lost
 
+      - alert: PawlLongHold
+        expr: pawl_lock_long_holds > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has held a lock for over 3 minutes, and others want it."
+          runbook: docs/troubleshooting.md#a-lock-is-stuck
+
       # "for" is longer than the range, so that one burst of duplicate requests does not fire.
       - alert: PawlManyTimeouts
         expr: |

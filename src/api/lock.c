@@ -295,6 +295,13 @@ int pawl_lock_keep(struct pawl_lock *lock)
     return 0;
 }
 
+int pawl_lock_set_short_hold(struct pawl_lock *lock, int is_short)
+{
+    int rc = pawli_handle_check(lock);
+
+    return rc < 0 ? rc : pawli_status(pawli_handle_set_short_hold(lock, is_short != 0));
+}
+
 static void free_handle(struct pawl_lock *lock, bool detach)
 {
     struct pawli_operation *op;

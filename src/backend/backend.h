@@ -30,6 +30,7 @@
 #include "backend/credentials.h"
 #include "backend/freeze.h"
 #include "backend/url.h"
+#include "backend/lifetime.h"
 #include "core/lock_name.h"
 #include "net/loop.h"
 #include "util/list.h"
@@ -58,6 +59,7 @@ struct pawli_store_env {
     /* The client's options. Do not cache command_timeout_ms: the engine adapts it to the held
      * leases. */
     const struct pawl_client_options *options;
+    const int64_t *silence_limit_ms; /* optional; read it with pawli_silence_limit_ms() */
     struct pawli_credentials *credentials;
     const char *holder_info; /* identifies this process to operators; see pawli_holder_info() */
     const char *fixed_holder_info;
@@ -149,6 +151,16 @@ struct pawli_hold {
     struct pawli_list link; /* in pawli_renewal.holds; managed by the caller of the backend */
 };
 
+/* Returns after how long without a reply the shortest lease needs a new connection, if the old one
+ * has died. This can be less than the command timeout, for which longer leases may still wait. */
+static inline int64_t pawli_silence_limit_ms(const struct pawli_store_env *env)
+{
+    int64_t limit_ms = env->silence_limit_ms != NULL ? *env->silence_limit_ms : 0;
+    int64_t timeout_ms = env->options->command_timeout_ms;
+
+    return limit_ms > 0 && limit_ms < timeout_ms ? limit_ms : timeout_ms;
+}
+
 /* Returns the description of this process that the store keeps with a lock, for operators. With
  * PAWL_NO_RENEW, the text also says that no renewals are to be expected. */
 static inline const char *pawli_holder_info(const struct pawli_store_env *env,
@@ -202,9 +214,7 @@ struct pawli_renewal {
     int64_t valid_until_ns;
     uint64_t token;
     int64_t lease_ms; /* the requested lease; an extend may overwrite it with the granted one */
-    /* Lift the lock's maximum lifetime in the store before renewing it. The lock is kept beyond
-     * its maximum hold time, until somebody else wants it. */
-    bool lifts_lifetime;
+    enum pawli_lifetime_change lifetime_change; /* to apply before renewing the lock */
     /* Reports the result: 0, PAWL_ELOST_*, or an error. The backend need not retry a failed
      * renewal, because the engine does. */
     void (*done)(struct pawli_renewal *renewal, int result, int64_t sent_ns, int64_t ttl_ms,

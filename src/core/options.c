@@ -39,7 +39,6 @@ static const struct duration grace_rule = { "grace period", 1, MINUTE_MS, false,
 
 static const struct pawl_client_options default_times = { .lease_ms = 30 * SECOND_MS,
                                                           .wait_ms = 5 * SECOND_MS,
-                                                          .max_hold_ms = 3 * MINUTE_MS,
                                                           .grace_ms = 5 * SECOND_MS };
 
 /* Checks *value_ms against @rule. Replaces 0 by @default_ms, and PAWL_NO_WAIT or PAWL_NO_GRACE by
@@ -74,7 +73,7 @@ int pawli_lease_ms_read(int64_t default_ms, int64_t *lease_ms)
 
 /* Validates the durations of a lock and fills in their defaults. The lease must not exceed the
  * maximum hold time, so if the caller sets only one of the two, the default of the other is
- * adjusted to fit. */
+ * adjusted to fit. The maximum hold time stays 0 if neither the lock nor its client sets one. */
 static int read_lock_times(const struct pawl_client_options *defaults, int64_t *lease_ms,
                            int64_t *max_hold_ms, int64_t *wait_ms, int64_t *grace_ms)
 {
@@ -87,7 +86,7 @@ static int read_lock_times(const struct pawl_client_options *defaults, int64_t *
     rc = read_duration(&lease_rule, default_ms, lease_ms);
     max_hold.min_ms = *lease_ms;
     default_ms = defaults->max_hold_ms;
-    if (default_ms != PAWL_UNLIMITED && default_ms < *lease_ms)
+    if (default_ms > 0 && default_ms < *lease_ms)
         default_ms = *lease_ms;
     if (rc == 0)
         rc = read_duration(&max_hold, default_ms, max_hold_ms);
@@ -222,5 +221,9 @@ int pawli_lock_options_read(const struct pawl_lock_options *opts,
     if (rc == 0)
         rc = read_lock_times(client, &ret_opts->lease_ms, &ret_opts->max_hold_ms,
                              &ret_opts->wait_ms, &ret_opts->grace_ms);
+    if (ret_opts->max_hold_ms == 0) {
+        ret_opts->max_hold_ms = PAWLI_DEFAULT_HOLD_MS;
+        ret_opts->flags |= PAWLI_HAS_DEFAULT_HOLD;
+    }
     return rc;
 }

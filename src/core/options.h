@@ -6,6 +6,13 @@
 
 #include <pawl.h>
 
+/* The default maximum hold time, and that with PAWL_SHORT_HOLD. */
+#define PAWLI_DEFAULT_HOLD_MS INT64_C(86400000)
+#define PAWLI_SHORT_HOLD_MS INT64_C(180000)
+/* A lock flag that pawli_lock_options_read() sets if neither the lock nor its client has a limit.
+ */
+#define PAWLI_HAS_DEFAULT_HOLD 0x80000000u
+
 /* All functions in this file return 0 on success. For invalid options they return PAWL_ERANGE or
  * PAWL_EINVAL, and set the error detail. */
 

@@ -272,6 +272,7 @@ static int open_store(struct pawl_client *client, struct pawli_url *url)
     client->opened_ns = pawli_boot_ns();
     client->env = (struct pawli_store_env){ .loop = client->loop,
                                             .options = &client->store_opts,
+                                            .silence_limit_ms = &client->silence_limit_ms,
                                             .credentials = &client->credentials,
                                             .holder_info = client->holder_info,
                                             .fixed_holder_info = client->fixed_holder_info,

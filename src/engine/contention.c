@@ -23,6 +23,9 @@
 /* A transaction can keep thousands of locks. The interval grows by this much for each lock, which
  * limits a client to 500 polls per second. */
 #define POLL_SPACING_MS 2
+/* Polls that are not urgent can go on for hours. They are this many times further apart, which
+ * still finds a waiter with the default timeout. */
+#define SLOW_FACTOR 8
 
 /* One request. It is allocated separately, because the lock can end before the reply. */
 struct pawli_contention_poll {
@@ -42,6 +45,8 @@ static void finish_poll(struct pawli_contention *contention, int result, bool ha
     int64_t now_ns = pawli_boot_ns();
     int64_t interval_ms = MAX(POLL_INTERVAL_MS, client->n_contentions * POLL_SPACING_MS);
 
+    if (!contention->is_urgent)
+        interval_ms *= SLOW_FACTOR;
     contention->poll = NULL;
     if (result == 0)
         contention->failing_since_ns = 0;
@@ -58,13 +63,14 @@ static void finish_poll(struct pawli_contention *contention, int result, bool ha
         contention->report(contention, false);
 }
 
-/* A try joins no queue, but on some stores it ends the lifted lifetime of the only holder. */
+/* A try joins no queue, but changes the lifetime of the only holder: see backend/lifetime.h. */
 static bool is_wanted(const struct pawl_lock_info *info)
 {
     const struct pawl_owner_info *holder = info->holders[0];
 
-    return info->n_waiters > 0 || (info->n_holders == 1 && holder->hard_deadline_ms != 0 &&
-                                   holder->hard_deadline_ms < holder->since_ms + holder->held_ms);
+    return info->n_waiters > 0 || holder->long_hold ||
+           (info->n_holders == 1 && holder->hard_deadline_ms != 0 &&
+            holder->hard_deadline_ms < holder->since_ms + holder->held_ms);
 }
 
 static void on_reply(struct pawli_query *query, int result, const char *detail)

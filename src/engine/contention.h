@@ -1,5 +1,5 @@
-/* Finds out whether somebody waits for a lock that this client holds. A lease uses it after its
- * maximum hold time, if pawl_lock_keep() lets it continue. All functions run on the event loop. */
+/* Finds out whether somebody waits for a lock that this client holds. A lease uses it in a long
+ * hold, and if it is kept beyond its maximum hold time. All functions run on the event loop. */
 #ifndef PAWLI_ENGINE_CONTENTION_H
 #define PAWLI_ENGINE_CONTENTION_H
 
@@ -11,7 +11,7 @@
 #include "util/list.h"
 #include "util/timers.h"
 
-/* Polls the store for the waiters of one lock. The caller sets the first three members. */
+/* Polls the store for the waiters of one lock. The caller sets the first four members. */
 struct pawli_contention {
     struct pawl_client *client;
     /* Receives each finding. After is_contended, the polling has stopped. */
@@ -20,6 +20,7 @@ struct pawli_contention {
      * renews locks but refuses to show their waiters would otherwise keep a hung holder for ever.
      */
     int64_t timeout_ms;
+    bool is_urgent; /* a waiter ends the lock, and does not just raise an alert */
 
     /* The remaining members are private to contention.c, and must start as zero. */
     struct pawli_name *name; /* NULL unless started */

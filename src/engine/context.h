@@ -140,6 +140,9 @@ struct pawl_client {
     /* The backend's copy of the options. adapt_command_timeout() in lease.c lowers its command
      * timeout while the client holds only short leases. */
     struct pawl_client_options store_opts;
+    /* See pawli_silence_limit_ms(). It is 0 unless shortest_lease, which decides it, is set. */
+    int64_t silence_limit_ms;
+    const struct pawli_lease *shortest_lease;
     /* When the client was opened, when connecting first failed, and whether those times suggest a
      * slow store rather than a dead one. See record_start_error() in client.c. */
     int64_t opened_ns;

@@ -122,6 +122,8 @@ static void on_part_event(struct pawli_part *part, enum pawl_event event, int re
         lock->lost_notified = event == PAWL_EVENT_LOST;
         signal_fd(lock);
         pawli_events_add(&lock->events, event, result);
+    } else if (event == PAWL_EVENT_LONG_HOLD) {
+        pawli_events_add(&lock->events, event, result);
     } else if (part->at_risk != at_risk) {
         /* The handle is at risk while any of its names is. Only real changes are counted: a
          * re-entry that was made after PAWL_EVENT_AT_RISK also receives PAWL_EVENT_RECOVERED, which
@@ -517,7 +519,7 @@ int pawli_handle_detach_alone(struct pawl_lock *lock)
     return pawli_operation_run(op, PAWLI_NEVER);
 }
 
-/* ---- Keep ---- */
+/* ---- Changes of the maximum hold time ---- */
 
 static void start_keep(struct pawli_task *task)
 {
@@ -542,6 +544,35 @@ void pawli_handle_keep(struct pawl_lock *lock)
         return;
     lock->keep_task.run = start_keep;
     pawli_client_post(lock->client, &pawli_handle_ref(lock)->keep_task);
+}
+
+struct short_hold_call {
+    struct pawli_task task;
+    struct pawl_lock *lock;
+    bool is_short;
+};
+
+static void set_short_hold(struct pawli_task *task)
+{
+    struct short_hold_call *call = PAWLI_CONTAINER(task, struct short_hold_call, task);
+
+    for (size_t i = 0; i < call->lock->n_parts; i++)
+        pawli_lease_set_short_hold(call->lock->parts[i], call->is_short);
+    pawli_handle_unref(call->lock);
+    free(call);
+}
+
+int pawli_handle_set_short_hold(struct pawl_lock *lock, bool is_short)
+{
+    struct short_hold_call *call = malloc(sizeof *call);
+
+    if (call == NULL)
+        return PAWL_ENOMEM;
+    *call = (struct short_hold_call){ .task.run = set_short_hold,
+                                      .lock = pawli_handle_ref(lock),
+                                      .is_short = is_short };
+    pawli_client_post(lock->client, &call->task);
+    return 0;
 }
 
 /* ---- Acquire ---- */

@@ -113,6 +113,8 @@ int pawli_handle_detach_alone(struct pawl_lock *lock);
 
 /* Implements pawl_lock_keep(). */
 void pawli_handle_keep(struct pawl_lock *lock);
+/* Implements pawl_lock_set_short_hold(). Returns 0 or PAWL_ENOMEM. */
+int pawli_handle_set_short_hold(struct pawl_lock *lock, bool is_short);
 
 /* ---- Functions that must run on the event loop ---- */
 

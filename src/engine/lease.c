@@ -13,9 +13,11 @@
 
 #include "backend/backend.h"
 #include "backend/freeze.h"
+#include "backend/lifetime.h"
 #include "core/backoff.h"
 #include "core/lease_fsm.h"
 #include "core/lock_name.h"
+#include "core/options.h"
 #include "core/result.h"
 #include "core/validity.h"
 #include "engine/contention.h"
@@ -125,8 +127,14 @@ static void lease_end(struct pawli_lease *lease)
     pawli_list_remove(&lease->due_link);
     pawli_loop_timer_clear(client->loop, &lease->timer);
     pawli_loop_timer_clear(client->loop, &lease->count_timer);
-    pawli_contention_stop(&lease->keep.contention);
+    pawli_contention_stop(&lease->limit.contention);
     client->stats.held--;
+    if (lease->limit.is_long_hold && lease->limit.is_wanted)
+        client->stats.long_holds--;
+    if (client->shortest_lease == lease) {
+        client->shortest_lease = NULL;
+        client->silence_limit_ms = 0;
+    }
     if (pawli_list_empty(&client->leases))
         client->store_opts.command_timeout_ms = client->opts.command_timeout_ms;
     if (lease->was_used)
@@ -268,19 +276,6 @@ static const char *format_duration(int64_t ms, char ret_text[DURATION_TEXT_LEN])
     return ret_text;
 }
 
-/* Warns that a lock has used two thirds of its maximum hold time. The text names no option, because
- * each binding appends its own name for the setting. */
-static void log_max_hold_near(const struct pawli_lease *lease)
-{
-    const struct pawli_name *held = first_part(lease)->hold.name;
-    char name[PAWLI_PRINTABLE_LEN], limit[DURATION_TEXT_LEN];
-
-    pawli_log(
-        &lease->client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_MAX_HOLD_NEAR,
-        "lock %s has used two thirds of its maximum hold time of %s, after which it is lost even if its work is still running",
-        pawli_printable(held->text, held->len, name), format_duration(lease->max_hold_ms, limit));
-}
-
 static void log_loss(const struct pawli_part *part, int reason)
 {
     struct pawli_lease *lease = part->lease;
@@ -369,24 +364,36 @@ static int64_t align_renewal_ns(const struct pawli_lease *lease, int64_t wake_ns
                                                                                  : wake_ns;
 }
 
-/* Lowers the default command timeout to half of the lease while the client holds only short leases.
- * If a connection dies silently, such a lease would expire before the normal timeout replaces the
- * connection. Replies that take over half of the lease could not keep the lock anyway.
+/* Adapts the default timeouts to half of a short lease. If a connection dies silently, such a lease
+ * would expire before the normal timeout replaces the connection. Replies that take over half of
+ * the lease could not keep the lock anyway.
  *
- * With several leases the longest one decides, because on a slow store a needless reconnect could
- * lose that lock. After that lease has ended, the timeout drops only once a single lease is
- * left. */
-static void adapt_command_timeout(const struct pawli_lease *lease)
+ * The command timeout follows the longest lease, because on a slow store a needless reconnect could
+ * lose that lock. After that lease has ended, it drops only once a single lease is left.
+ *
+ * The silence limit follows the shortest lease whose renewals work. When that lease ends, another
+ * takes its place at its next step, which comes before its next renewal. */
+static void adapt_timeouts(struct pawli_lease *lease)
 {
     struct pawl_client *client = lease->client;
     bool is_alone = client->leases.next == client->leases.prev;
-    int64_t least_ms = is_alone ? ADAPTED_TIMEOUT_MIN_MS : client->store_opts.command_timeout_ms;
+    int64_t least_ms = is_alone ? 0 : client->store_opts.command_timeout_ms;
     int64_t needed_ms = MAX(lease->fsm.lease_ms / 2, 2 * lease->round_trip_ns / PAWLI_NS_PER_MS);
 
-    if (client->is_default.command_timeout)
-        client->store_opts.command_timeout_ms =
-            MIN(MAX(least_ms, needed_ms), client->opts.command_timeout_ms);
+    if (!client->is_default.command_timeout)
+        return;
+    needed_ms = MIN(MAX(needed_ms, ADAPTED_TIMEOUT_MIN_MS), client->opts.command_timeout_ms);
+    client->store_opts.command_timeout_ms = MAX(least_ms, needed_ms);
+    if (lease->fsm.last_failure != 0)
+        needed_ms = client->opts.command_timeout_ms;
+    if (client->shortest_lease == NULL || client->shortest_lease == lease ||
+        needed_ms < client->silence_limit_ms) {
+        client->shortest_lease = lease;
+        client->silence_limit_ms = needed_ms;
+    }
 }
+
+static void warn_of_hold_time(struct pawli_lease *lease);
 
 /* Passes an event to the lease's state machine, and carries out the resulting effects. */
 static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event event)
@@ -412,7 +419,7 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         lost = record_loss(lease, effects.result);
     publish_state(lease);
     if (lease->fsm.state == PAWLI_LEASE_HELD && lease->fsm.renew_on)
-        adapt_command_timeout(lease);
+        adapt_timeouts(lease);
     if (effects.renew)
         pawli_list_append(&client->renewals_due, &lease->due_link);
     if (effects.notify_at_risk)
@@ -421,16 +428,13 @@ static void lease_step(struct pawli_lease *lease, struct pawli_lease_fsm_event e
         notify_parts(lease, PAWL_EVENT_RECOVERED, 0);
     if (effects.notify_expiring)
         notify_parts(lease, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
-    if (event.now_ns >= lease->warn_ns) {
-        lease->warn_ns = PAWLI_NEVER;
-        if (lease->fsm.state == PAWLI_LEASE_HELD && lease->fsm.renew_on)
-            log_max_hold_near(lease);
-    }
+    if (event.now_ns >= lease->limit.warn_ns)
+        warn_of_hold_time(lease);
     if (effects.wake_ns == PAWLI_NEVER)
         lease_end(lease);
     else
         pawli_loop_timer_set(client->loop, &lease->timer,
-                             MIN(align_renewal_ns(lease, effects.wake_ns), lease->warn_ns));
+                             MIN(align_renewal_ns(lease, effects.wake_ns), lease->limit.warn_ns));
     if (effects.notify_lost)
         handle_loss(first_part(lease), lost);
 }
@@ -613,14 +617,15 @@ static struct pawli_renewal prepare_renewal(struct pawli_part *part, int64_t lea
     int64_t freeze_ns = frozen_ns(lease, pawli_boot_ns());
 
     lease->requested_until_ns = MAX(lease->requested_until_ns, until_ns);
-    if (lease->fsm.has_moved_limit && until_ns > lease->keep.limit_ns)
-        lease->keep.lifts_lifetime = true;
+    if (lease->fsm.has_moved_limit &&
+        until_ns > lease->granted_ns + lease->limit.stored_ms * PAWLI_NS_PER_MS)
+        lease->limit.lifetime_change = PAWLI_LIFETIME_LIFTED;
     return (struct pawli_renewal){ .hold = &part->stored->hold,
                                    .holds = &lease->holds,
                                    .valid_until_ns = lease->fsm.valid_until_ns - freeze_ns,
                                    .token = lease->token,
                                    .lease_ms = lease_ms,
-                                   .lifts_lifetime = lease->keep.lifts_lifetime };
+                                   .lifetime_change = lease->limit.lifetime_change };
 }
 
 void pawli_leases_send_renewals(struct pawl_client *client)
@@ -642,8 +647,6 @@ void pawli_leases_send_renewals(struct pawl_client *client)
     }
 }
 
-/* ---- Parts that join and leave ---- */
-
 /* Returns the event that sets a shared lease to what its handles need, leaving out @except. The
  * lease gets the longest length that any handle has, and is renewed unless all have
  * PAWL_NO_RENEW and are still working.
@@ -659,8 +662,8 @@ static struct pawli_lease_fsm_event combine_parts(struct pawli_lease *lease,
         if (part == except)
             continue;
         event.lease_ms = MAX(event.lease_ms, part->lease_ms);
-        if (lease->keep.is_overdue)
-            event.lease_ms = MAX(event.lease_ms, lease->keep.lease_ms);
+        if (lease->limit.is_overdue)
+            event.lease_ms = MAX(event.lease_ms, lease->limit.lease_ms);
         if ((part->hold.flags & PAWL_NO_RENEW) == 0 || part->is_kept)
             event.renew = true;
         if (except != NULL && event.lease_ms == lease->fsm.lease_ms &&
@@ -681,50 +684,159 @@ static void apply_extension(struct pawli_lease *lease, int64_t sent_ns, int64_t 
     lease_step(lease, event);
 }
 
-/* Lets the maximum hold time count from @start_ns, or with PAWLI_NEVER suspends it. */
-static void restart_max_hold(struct pawli_lease *lease, int64_t start_ns)
-{
-    int64_t max_hold_ns = lease->max_hold_ms * PAWLI_NS_PER_MS;
+/* ---- The maximum hold time ---- */
 
-    lease->warn_ns = pawli_add_ns(start_ns, max_hold_ns / 3 * 2);
-    lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LIMIT_MOVED,
-                                                      .max_hold_end_ns =
-                                                          pawli_add_ns(start_ns, max_hold_ns) });
+static bool is_short_hold(const struct pawli_part *part)
+{
+    return (part->hold.flags & PAWL_SHORT_HOLD) != 0;
+}
+
+/* Returns whether the lease has the default limit of 24 hours. */
+static bool may_hold_long(const struct pawli_lease *lease)
+{
+    return lease->limit.short_ms != 0 && lease->limit.n_long > 0;
+}
+
+/* A re-entry into another client's lock leaves the report to that client, which knows the limit. */
+static bool may_become_long_hold(const struct pawli_lease *lease)
+{
+    return may_hold_long(lease) && !lease->limit.is_long_hold && !lease->turn.is_held_elsewhere;
+}
+
+static int64_t choose_max_hold_ms(const struct pawli_lease *lease)
+{
+    return lease->limit.short_ms == 0 || may_hold_long(lease) ? lease->limit.stored_ms
+                                                              : lease->limit.short_ms;
+}
+
+static int64_t next_warning_ns(const struct pawli_lease *lease)
+{
+    if (lease->limit.n_working == 0 || lease->max_hold_ms == PAWL_UNLIMITED)
+        return PAWLI_NEVER;
+    if (may_become_long_hold(lease))
+        return lease->granted_ns + lease->limit.short_ms * PAWLI_NS_PER_MS;
+    return lease->limit.since_ns + lease->max_hold_ms * PAWLI_NS_PER_MS / 3 * 2;
+}
+
+/* Returns when the lease must end if somebody else wants the lock. After long work, the commit
+ * still needs time although others have long been waiting, so that limit counts from the keep. */
+static int64_t yield_ns(const struct pawli_lease *lease)
+{
+    if (lease->limit.n_working == 0 && may_hold_long(lease))
+        return lease->limit.since_ns + lease->limit.short_ms * PAWLI_NS_PER_MS;
+    return lease->granted_ns + lease->max_hold_ms * PAWLI_NS_PER_MS;
+}
+
+static void on_contention(struct pawli_contention *contention, bool is_contended);
+
+/* Starts to look for others who want the lock, once the shortest limit has passed. */
+static void watch_for_contention(struct pawli_lease *lease)
+{
+    struct pawli_contention *contention = &lease->limit.contention;
+    int64_t after_ms = lease->limit.short_ms != 0 ? lease->limit.short_ms : lease->limit.stored_ms;
+
+    if (contention->client != NULL)
+        return;
+    contention->client = lease->client;
+    contention->report = on_contention;
+    contention->timeout_ms = MAX(lease->fsm.lease_ms, lease->limit.lease_ms);
+    pawli_contention_start(contention, first_part(lease)->hold.name,
+                           lease->granted_ns + after_ms * PAWLI_NS_PER_MS);
+}
+
+/* Applies a change of lease->limit. While no part works, only contention ends the lease. */
+static void update_limit(struct pawli_lease *lease)
+{
+    int64_t end_ns = PAWLI_NEVER;
+
+    if (!pawli_lease_is_live(lease) || lease->fsm.state != PAWLI_LEASE_HELD ||
+        lease->limit.stored_ms == PAWL_UNLIMITED)
+        return;
+    lease->max_hold_ms = choose_max_hold_ms(lease);
+    lease->limit.warn_ns = next_warning_ns(lease);
+    lease->limit.contention.is_urgent = lease->limit.n_working == 0 || !may_hold_long(lease);
+    if (lease->limit.n_working == 0)
+        watch_for_contention(lease);
+    else
+        end_ns = lease->limit.since_ns + lease->max_hold_ms * PAWLI_NS_PER_MS;
+    if (lease->limit.is_wanted)
+        end_ns = MIN(end_ns, yield_ns(lease));
+    /* An end in the past would use up the grace period. */
+    lease_step(lease,
+               (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LIMIT_MOVED,
+                                               .max_hold_end_ns = MAX(end_ns, pawli_boot_ns()) });
+}
+
+/* The texts name no option, because each binding appends its own name for the setting. */
+static void warn_of_hold_time(struct pawli_lease *lease)
+{
+    const struct pawli_name *held = first_part(lease)->hold.name;
+    struct pawl_client *client = lease->client;
+    char name[PAWLI_PRINTABLE_LEN], limit[DURATION_TEXT_LEN];
+
+    lease->limit.warn_ns = PAWLI_NEVER;
+    if (lease->fsm.state != PAWLI_LEASE_HELD || !lease->fsm.renew_on)
+        return;
+    (void)pawli_printable(held->text, held->len, name);
+    if (!may_become_long_hold(lease)) {
+        pawli_log(
+            &client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_MAX_HOLD_NEAR,
+            "lock %s has used two thirds of its maximum hold time of %s, after which it is lost even if its work is still running",
+            name, format_duration(lease->max_hold_ms, limit));
+        return;
+    }
+    pawli_log(
+        &client->logger, PAWL_LOG_WARN, PAWL_LOG_KIND_LONG_HOLD,
+        "lock %s has been held for %s, and hung work would keep it for 24 hours: set its maximum hold time to the longest time that the work may take",
+        name, format_duration(lease->limit.short_ms, limit));
+    lease->limit.is_long_hold = true;
+    lease->limit.warn_ns = next_warning_ns(lease);
+    client->stats.long_holds += lease->limit.is_wanted;
+    watch_for_contention(lease);
+    notify_parts(lease, PAWL_EVENT_LONG_HOLD, 0);
 }
 
 static void on_contention(struct pawli_contention *contention, bool is_contended)
 {
-    struct pawli_lease *lease = PAWLI_CONTAINER(contention, struct pawli_lease, keep.contention);
+    struct pawli_lease *lease = PAWLI_CONTAINER(contention, struct pawli_lease, limit.contention);
 
     if (is_contended) {
-        lease_step(lease, (struct pawli_lease_fsm_event){ .kind = PAWLI_LEASE_LIMIT_MOVED,
-                                                          .max_hold_end_ns = pawli_boot_ns() });
-    } else if (!lease->keep.is_overdue) {
-        lease->keep.is_overdue = true;
-        lease_step(lease, combine_parts(lease, NULL));
+        lease->limit.is_wanted = true;
+        lease->client->stats.long_holds += lease->limit.is_long_hold;
+        update_limit(lease);
+    }
+    if (lease->limit.is_overdue || !pawli_lease_is_live(lease) ||
+        lease->fsm.state != PAWLI_LEASE_HELD)
+        return;
+    lease->limit.is_overdue = true;
+    lease_step(lease, combine_parts(lease, NULL));
+    if (lease->limit.short_ms != 0 && !lease->turn.is_held_elsewhere) {
+        lease->limit.lifetime_change = PAWLI_LIFETIME_LONG;
+        pawli_lease_revalidate(lease);
     }
 }
 
-/* Adds @change, 1 or -1, to the number of parts whose work has not ended. Without such a part, the
- * maximum hold time is suspended until somebody waits. The next re-entry restarts it. */
-static void count_working(struct pawli_lease *lease, int change)
+/* Adds to the numbers of parts whose work has not ended, and of those without PAWL_SHORT_HOLD. A
+ * re-entry into a lease that is only kept restarts the maximum hold time. */
+static void count_parts(struct pawli_lease *lease, int n_working, int n_long)
 {
-    bool was_kept = lease->keep.n_working == 0;
+    bool was_kept = lease->limit.n_working == 0, might_hold_long = may_hold_long(lease);
 
-    lease->keep.n_working += change;
-    if (!pawli_lease_is_live(lease) || lease->fsm.state != PAWLI_LEASE_HELD ||
-        lease->keep.limit_ns == PAWLI_NEVER || (!was_kept && lease->keep.n_working > 0))
+    lease->limit.n_working += n_working;
+    lease->limit.n_long += n_long;
+    if (was_kept != (lease->limit.n_working == 0) && pawli_lease_is_live(lease))
+        lease->limit.since_ns = pawli_boot_ns();
+    else if (might_hold_long == may_hold_long(lease))
         return;
-    if (!lease->fsm.has_moved_limit) {
-        lease->keep.contention = (struct pawli_contention){
-            .client = lease->client,
-            .report = on_contention,
-            .timeout_ms = MAX(lease->fsm.lease_ms, lease->keep.lease_ms),
-        };
-        pawli_contention_start(&lease->keep.contention, first_part(lease)->hold.name,
-                               lease->keep.limit_ns);
-    }
-    restart_max_hold(lease, was_kept ? pawli_boot_ns() : PAWLI_NEVER);
+    update_limit(lease);
+}
+
+void pawli_lease_set_short_hold(struct pawli_part *part, bool is_short)
+{
+    if (pawli_list_empty(&part->lease_link) || is_short == is_short_hold(part))
+        return;
+    part->hold.flags ^= PAWL_SHORT_HOLD;
+    count_parts(part->lease, 0, is_short ? -1 : 1);
 }
 
 void pawli_lease_keep(struct pawli_part *part, int64_t lease_ms)
@@ -735,11 +847,13 @@ void pawli_lease_keep(struct pawli_part *part, int64_t lease_ms)
         return;
     part->is_kept = true;
     if (part == first_part(lease))
-        lease->keep.lease_ms = lease_ms;
+        lease->limit.lease_ms = lease_ms;
     if (!lease->fsm.renew_on)
         lease_step(lease, combine_parts(lease, NULL));
-    count_working(lease, -1);
+    count_parts(lease, -1, 0);
 }
+
+/* ---- Parts that join and leave ---- */
 
 /* Creates the lease for a new grant, or returns NULL if there is no memory. Its reference count is
  * 0, so the caller must add a part at once, which keeps it allocated. */
@@ -747,16 +861,18 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
 {
     struct pawl_client *client = part->client;
     struct pawli_lease *lease = malloc(sizeof *lease);
+    int64_t short_ms = MAX(PAWLI_SHORT_HOLD_MS, part->requested_ms);
     struct pawli_backoff backoff;
 
     if (lease == NULL)
         return NULL;
     *lease = (struct pawli_lease){ .client = client,
                                    .token = grant->token,
-                                   .max_hold_ms = part->max_hold_ms,
                                    .granted_ns = grant->sent_ns,
-                                   .warn_ns = PAWLI_NEVER,
-                                   .keep.n_working = 1,
+                                   .limit = { .stored_ms = part->max_hold_ms,
+                                              .n_long = !is_short_hold(part),
+                                              .n_working = 1,
+                                              .since_ns = grant->sent_ns },
                                    .turn.is_held_elsewhere = grant->hold_count > 1,
                                    .failure.mutex = PAWLI_MUTEX_INIT,
                                    .timer.fire = on_timer,
@@ -774,12 +890,14 @@ static struct pawli_lease *lease_new(const struct pawli_part *part, const struct
     client->stats.held++;
     pawli_backoff_init_retry(&backoff, client->opts.command_timeout_ms,
                              pawli_jitter(&client->jitter_seed, UINT64_MAX - 1) + 1);
+    /* A re-entry can have inherited a shorter limit from another client. */
+    if ((part->hold.flags & PAWLI_HAS_DEFAULT_HOLD) != 0 && part->max_hold_ms > short_ms)
+        lease->limit.short_ms = short_ms;
+    STORE_RELAXED(lease->max_hold_ms, choose_max_hold_ms(lease));
+    lease->limit.warn_ns = next_warning_ns(lease);
     pawli_lease_fsm_init(&lease->fsm, grant->sent_ns, grant->ttl_ms, part->lease_ms,
-                         part->max_hold_ms, part->grace_ms, (part->hold.flags & PAWL_NO_RENEW) == 0,
-                         &backoff);
-    if (part->max_hold_ms != PAWL_UNLIMITED)
-        lease->warn_ns = grant->sent_ns + part->max_hold_ms * PAWLI_NS_PER_MS / 3 * 2;
-    lease->keep.limit_ns = lease->fsm.max_hold_end_ns;
+                         lease->max_hold_ms, part->grace_ms,
+                         (part->hold.flags & PAWL_NO_RENEW) == 0, &backoff);
     (void)record_confirmation(lease, grant->sent_ns);
     publish_state(lease);
     return lease;
@@ -817,7 +935,7 @@ int pawli_lease_join(struct pawli_part *part, const struct pawli_grant *grant)
         if (lease->fsm.state == PAWLI_LEASE_EXPIRING)
             part->notify(part, PAWL_EVENT_EXPIRING, PAWL_EXPIRING);
         apply_extension(lease, grant->sent_ns, grant->ttl_ms);
-        count_working(lease, 1);
+        count_parts(lease, 1, !is_short_hold(part));
         return 0;
     }
     /* A re-entry would have kept the fencing token. A new token means that the store no longer had
@@ -885,7 +1003,7 @@ bool pawli_lease_nest(struct pawli_part *part)
         part->lease_ms = outer->lease_ms;
         add_part(lease, part);
         change_count(part->stored, 1);
-        count_working(lease, 1);
+        count_parts(lease, 1, !is_short_hold(part));
         return true;
     }
     return false;
@@ -901,8 +1019,7 @@ bool pawli_lease_leave(struct pawli_part *part)
     /* Run the state machine before removing the part. Another thread may have recorded a loss that
      * the loop has not reported yet, and this part's handle must get that event. */
     lease_step(part->lease, event);
-    if (!part->is_kept)
-        count_working(part->lease, -1);
+    count_parts(part->lease, part->is_kept ? 0 : -1, is_short_hold(part) ? 0 : -1);
     if (last)
         pawli_list_remove(&part->stored->hold.link);
     else

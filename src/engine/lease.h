@@ -16,6 +16,7 @@
 #include <pawl.h>
 
 #include "backend/backend.h"
+#include "backend/lifetime.h"
 #include "core/lease_fsm.h"
 #include "engine/admission.h"
 #include "engine/contention.h"
@@ -110,9 +111,9 @@ struct pawli_lease {
     /* Not a counted reference: the lease's parts keep the client alive. */
     struct pawl_client *client;
     uint64_t token;
-    int64_t max_hold_ms; /* the maximum hold time, or PAWL_UNLIMITED */
 
     /* Application threads read the following members without a mutex, as in pawl_lock_check(). */
+    _Atomic int64_t max_hold_ms; /* the maximum hold time in effect, or PAWL_UNLIMITED */
     _Atomic int64_t valid_until_ns;
     /* What valid_until_ns would be if forward jumps of the store's clock had not shortened it. */
     _Atomic int64_t unstepped_until_ns;
@@ -169,22 +170,28 @@ struct pawli_lease {
     int64_t min_hold_ms;        /* the longest minimum hold time of the holds that have ended */
     int64_t requested_until_ns; /* latest expiry that a renewal or extend asked for */
     int64_t round_trip_ns;      /* duration of the last request that confirmed the lease */
-    int64_t warn_ns; /* when to warn that the maximum hold time is near; then PAWLI_NEVER */
     /* An acquire has succeeded with this lease. A name that a multi-key acquire released unused
      * does not count in the statistics of hold times. */
     bool was_used;
     bool loss_notified;
-    /* The state for pawl_lock_keep(). docs/engine.md, "Kept leases", has the rules. */
+    /* What decides the maximum hold time. docs/engine.md, "Kept leases", has the rules.
+     */
     struct {
-        int n_working;    /* the parts that are not kept */
-        int64_t limit_ns; /* the original end of the maximum hold time, or PAWLI_NEVER */
+        int64_t stored_ms; /* the limit that the store knows, or PAWL_UNLIMITED */
+        int64_t short_ms;  /* the limit with PAWL_SHORT_HOLD; 0 if the application has set one */
+        int n_long;        /* the parts without PAWL_SHORT_HOLD */
+        int n_working;     /* the parts that are not kept */
+        int64_t since_ns;  /* when n_working last became 0, or stopped being 0 */
+        int64_t warn_ns;   /* when the next warning is due, or PAWLI_NEVER */
         /* The lease that the acquire would have had without a short maximum hold time, or 0. It
          * applies once is_overdue is set. */
         int64_t lease_ms;
-        bool is_overdue;     /* limit_ns has passed, and the store has shown no waiter */
-        bool lifts_lifetime; /* renewals remove the store's limit: see struct pawli_renewal */
+        bool is_long_hold; /* PAWL_EVENT_LONG_HOLD was reported */
+        bool is_overdue;   /* the store has answered a poll of `contention` */
+        bool is_wanted;    /* `contention` has found somebody who wants the lock */
+        enum pawli_lifetime_change lifetime_change; /* for all further renewals */
         struct pawli_contention contention;
-    } keep;
+    } limit;
     /* The state for turn.h. Application threads set the atomic members. */
     struct {
         struct pawli_list users; /* the parts whose handle's work is not known to have ended */
@@ -254,6 +261,8 @@ bool pawli_lease_leave(struct pawli_part *part);
 /* Records that the work under a part has ended. If the lease outlasts its maximum hold time, it is
  * lengthened to @lease_ms, which may be 0. */
 void pawli_lease_keep(struct pawli_part *part, int64_t lease_ms);
+/* Sets or clears PAWL_SHORT_HOLD in a part. */
+void pawli_lease_set_short_hold(struct pawli_part *part, bool is_short);
 /* Renews the lease now, to find out whether it still exists. */
 void pawli_lease_revalidate(struct pawli_lease *lease);
 /* Records a loss of the part's lease that the store reported, unless one is already recorded. */

@@ -68,7 +68,7 @@ void pawli_min_hold_store(struct pawli_part *part,
                                 .valid_until_ns = pawli_boot_ns() + pawli_lease_remaining_ns(lease),
                                 .token = lease->token,
                                 .lease_ms = part->lease_ms,
-                                .lifts_lifetime = lease->keep.lifts_lifetime,
+                                .lifetime_change = lease->limit.lifetime_change,
                                 .done = on_reply };
     /* If this request takes effect but its reply is lost, the acquire fails. Only the release then
      * removes the minimum hold, so it must be retried for that long. */

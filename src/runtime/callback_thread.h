@@ -42,7 +42,7 @@ struct pawli_events {
     struct pawli_task task;
     bool open;
     unsigned pending; /* one bit for each enum pawl_event that awaits delivery */
-    int results[PAWL_EVENT_LOST + 1];
+    int results[PAWL_EVENT_LONG_HOLD + 1];
 };
 
 /* Queues an event for the lock's callback. If both AT_RISK and RECOVERED are waiting, neither is

@@ -12,7 +12,7 @@
 #define PAWLI_COUNTER_MAP(X)                                                                      \
     X(acquires) X(reentries) X(waits) X(busy) X(canceled) X(failed) X(releases) X(renewals)       \
     X(late_renewals) X(failed_renewals) X(lost_taken) X(lost_expired) X(lost_unreachable)         \
-    X(lost_max_hold) X(lost_revoked) X(connects) X(commands) X(held) X(waiting)
+    X(lost_max_hold) X(lost_revoked) X(connects) X(commands) X(held) X(waiting) X(long_holds)
 /* clang-format on */
 
 struct pawli_hist {

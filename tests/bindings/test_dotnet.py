@@ -77,6 +77,12 @@ def test_corrected_clock_aborts_no_work(redis, tmp_path, direction):
         xunit(*scenario("CheckThroughThreeClockSteps"), PAWL_URL=redis.url, **clock.env)
 
 
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+def test_default_maximum_hold_times():
+    xunit("-explicit", "only", "-class", "DefaultLimitScenarios")
+
+
 def test_scheduled_job_on_zookeeper_stops_the_host():
     require_backend("zookeeper")
     xunit(*scenario("ScheduleAJobOnZooKeeper"))

@@ -72,12 +72,9 @@ TEST(kept_lock_has_its_whole_maximum_hold_although_somebody_waits)
     assert_true(now_ms() - start_ms >= MAX_HOLD_MS);
 }
 
-/* The stores with a fast try are those that run a script for it, which can leave a mark. */
 TEST(kept_lock_ends_after_a_try_of_another_client)
 {
     struct events events;
-
-    REQUIRE(PAWL_CAP_FAST_TRY);
     struct pawl_lock *lock = acquire_and_keep(with_events(bounded(), &events));
 
     /* Tries before the maximum hold time do not count, even once the lifetime is lifted. */

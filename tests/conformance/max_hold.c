@@ -92,12 +92,13 @@ TEST(maximum_hold_without_grace_is_lost_at_once)
 
 TEST(maximum_hold_is_finite_by_default)
 {
+    enum { DAY_MS = 86400000 };
     struct pawl_lock *lock = acquire(client_a, options_for(NULL));
     struct pawl_lock_info *info = inspect();
 
-    assert_in_range(pawl_lock_max_hold_remaining_ms(lock), 180000 - TIMEOUT_MS, 180000);
-    assert_in_range(info->holders[0]->hard_deadline_ms - info->holders[0]->since_ms, 179000,
-                    186000);
+    assert_in_range(pawl_lock_max_hold_remaining_ms(lock), DAY_MS - TIMEOUT_MS, DAY_MS);
+    assert_in_range(info->holders[0]->hard_deadline_ms - info->holders[0]->since_ms, DAY_MS,
+                    DAY_MS + 6000);
     pawl_lock_info_free(info);
     EXPECT(release(lock), PAWL_OK);
 

@@ -11,7 +11,7 @@ import pytest
 import stores
 from cases import await_true
 from pawl_cli import USAGE, pawl, try_lock
-from proxy import Proxy
+from proxy import Proxy, ReplyDelay
 from stores.base import free_port, require_backend
 from stores.etcd import Etcd
 from stores.redis import RedisServer, make_certificates
@@ -106,11 +106,10 @@ class ForgetfulProxy(Proxy):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lease_s, has_long_lease", [(6, False), (9, True)])
+@pytest.mark.parametrize("lease_s, has_long_lease", [(6, False), (5, True)])
 def test_short_lease_outlasts_a_connection_that_dies_silently(
     server, actor, lease_s, has_long_lease
 ):
-    """Beside a long lease, the command timeout stays long. docs/overload.md advises 9 s."""
     with behind_proxies(server, ForgetfulProxy) as (url, proxies):
         client = actor(url)
         if has_long_lease:
@@ -130,6 +129,19 @@ class SlowProxy(Proxy):
     def change(self, _number, to_server, data):
         time.sleep(0 if to_server else self.delay_s)
         return data
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("server", each(["etcd", "postgresql", "redis", "zookeeper"]), indirect=True)
+def test_short_lease_does_not_fail_the_slow_replies_that_a_long_one_survives(server, actor):
+    with behind_proxies(server, ReplyDelay) as (url, proxies):
+        client = actor(url)
+        granted = client.hold("long", key="long-and-slow", lease=15000)
+        client.hold("a", key="short-and-slow", lease=3000)
+        for proxy in proxies:
+            proxy.lag_s = 2.2
+        await_true(lambda: time.monotonic() > granted.at + 15, "the end of the first lease", 60)
+        assert client.holds("long")
 
 
 def test_server_that_is_slower_than_the_connect_timeout_is_reached(server, actor):

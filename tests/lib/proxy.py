@@ -82,24 +82,22 @@ class Proxy(contextlib.AbstractContextManager):
         shut_down(source, sink)
 
 
-class ReplicationDelay(Proxy):
-    """A proxy for a Redis primary. Delays the stream to its replicas by `lag_s`, and nothing else."""
+class ReplyDelay(Proxy):
+    """Delays each reply by `lag_s`. As on a long link, the delays do not add up."""
 
     def __init__(self, target):
         self.lag_s = 0
-        self.senders = {}  # the latest one of each replication stream
+        self.senders = {}  # the latest one of each connection
         super().__init__(target)
 
     def change(self, number, to_server, data):
-        if to_server and b"PSYNC" in data:
-            self.senders[number] = None
-        if to_server or number not in self.senders:
+        if to_server:
             return data
         self._send_later(number, data)
         return b""
 
     def _send_later(self, number, data):
-        due, previous = time.monotonic() + self.lag_s, self.senders[number]
+        due, previous = time.monotonic() + self.lag_s, self.senders.get(number)
 
         def send():
             if previous:
@@ -110,3 +108,12 @@ class ReplicationDelay(Proxy):
 
         self.senders[number] = threading.Thread(target=send, daemon=True)
         self.senders[number].start()
+
+
+class ReplicationDelay(ReplyDelay):
+    """A proxy for a Redis primary. Delays the stream to its replicas by `lag_s`, and nothing else."""
+
+    def change(self, number, to_server, data):
+        if to_server and b"PSYNC" in data:
+            self.senders[number] = None
+        return super().change(number, to_server, data) if number in self.senders else data

@@ -431,6 +431,9 @@ void sim_check_event(struct sim_world *w, struct sim_handle *handle, enum pawl_e
         handle->loss_notified = true;
         check_lost(w, handle, result);
         break;
+    case PAWL_EVENT_LONG_HOLD:
+        sim_fail(w, "LONG_HOLD although no actor holds a lock for 180 s");
+        break;
     }
 }
 

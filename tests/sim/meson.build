@@ -31,7 +31,7 @@ test('sim-long', sim,
   suite: ['sim', 'slow', 'low-priority'],
   timeout: 1800)
 
-foreach name : ['carts', 'handoff', 'transactions', 'unconfirmed']
+foreach name : ['carts', 'handoff', 'max_hold', 'transactions', 'unconfirmed']
   test('sim-' + name,
     executable('test_' + name, 'test_' + name + '.c',
       objects: sim.extract_objects(sim_world),

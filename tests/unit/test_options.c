@@ -109,10 +109,10 @@ static void zero_selects_a_default_that_fits_the_other_options(void **state)
 {
     /* Lease, wait, maximum hold and grace: as set, and their effective values. */
     static const int64_t rows[][2][4] = {
-        { { 0, 0, 0, 0 }, { 30000, 5000, 180000, 5000 } },
-        { { 1000, PAWL_NO_WAIT, 0, PAWL_NO_GRACE }, { 1000, 0, 180000, 0 } },
+        { { 0, 0, 0, 0 }, { 30000, 5000, 86400000, 5000 } },
+        { { 1000, PAWL_NO_WAIT, 0, PAWL_NO_GRACE }, { 1000, 0, 86400000, 0 } },
         { { 0, PAWL_FOREVER, PAWL_UNLIMITED, 1 }, { 30000, PAWL_FOREVER, PAWL_UNLIMITED, 1 } },
-        { { 300000, 0, 0, 0 }, { 300000, 5000, 300000, 5000 } },
+        { { 300000, 0, 0, 0 }, { 300000, 5000, 86400000, 5000 } },
         { { 0, 0, 10000, 0 }, { 10000, 5000, 10000, 5000 } },
     };
 
@@ -214,7 +214,7 @@ static void unknown_flags_and_levels_are_refused(void **state)
     assert_string_equal(pawl_error_detail(), "flags=0x81: 0x80 is not a known flag");
     lock.flags = PAWL_NO_RENEW;
     assert_int_equal(read_lock(&lock, &set), 0);
-    assert_int_equal(set.flags, PAWL_NO_RENEW);
+    assert_int_equal(set.flags, PAWL_NO_RENEW | PAWLI_HAS_DEFAULT_HOLD);
     lock.flags = 0x80;
     assert_int_equal(read_lock(&lock, &set), PAWL_EINVAL);
     assert_string_equal(pawl_error_detail(), "flags=0x80: 0x80 is not a known flag");

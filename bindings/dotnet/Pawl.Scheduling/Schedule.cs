@@ -37,7 +37,7 @@ internal sealed partial class Schedule
 {
     // Less than the 512 bytes of a lock name, because the start record's name appends the due time.
     private const int MaxNameBytes = 480;
-    private static readonly TimeSpan Minute = TimeSpan.FromMinutes(1), Hour = TimeSpan.FromHours(1), LongestHold = TimeSpan.FromDays(30);
+    private static readonly TimeSpan Minute = TimeSpan.FromMinutes(1), Hour = TimeSpan.FromHours(1), Day = TimeSpan.FromDays(1);
 
     private readonly CronExpression expression;
 
@@ -118,7 +118,7 @@ internal sealed partial class Schedule
         // By default, a run may last until the occurrence after the next one. Twice the time to the next occurrence
         // would be too long before a gap in the schedule. For a job that runs hourly in office hours, a run that hangs
         // on Friday evening would keep the lock until about Wednesday night.
-        var maxHold = Options.MaxHold ?? Clamp(DueAfter(next) - due, Hour, LongestHold);
+        var maxHold = Options.MaxHold ?? Clamp(DueAfter(next) - due, Day, 30 * Day);
         return new(due, next, record, new(Name) { MaxHold = maxHold });
     }
 

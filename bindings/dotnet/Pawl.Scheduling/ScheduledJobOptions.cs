@@ -17,7 +17,7 @@ public sealed class ScheduledJobOptions
 
     /// <summary>
     /// How long a run may take before it is canceled: 100 ms to 30 days, or <see cref="Timeout.InfiniteTimeSpan"/>.
-    /// Default: the time until the run after the next one is due, but at least 1 hour and at most 30 days.
+    /// Default: 24 hours, or the time until the run after the next one is due if that is longer, up to 30 days.
     /// </summary>
     public TimeSpan? MaxHold { get; set; }
 

@@ -219,6 +219,12 @@ public sealed class LockHolder
     /// </summary>
     public bool HasMaxHold { get; init; }
 
+    /// <summary>
+    /// True if the holder has set no <c>MaxHold</c>, has held the lock for over 180 s, and somebody else wants the lock.
+    /// Its work may hang.
+    /// </summary>
+    public bool IsLongHold { get; init; }
+
     /// <summary>The holder's fencing token.</summary>
     public long FencingToken { get; init; }
 

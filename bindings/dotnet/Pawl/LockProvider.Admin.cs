@@ -186,6 +186,7 @@ public sealed partial class LockProvider : ILockAdmin
         State = state,
         HoldCount = holder.count,
         HasMaxHold = holder.hard_deadline_ms != 0,
+        IsLongHold = holder.long_hold != 0,
         FencingToken = holder.token,
         HeldFor = holder.held_ms < 0 ? null : TimeSpan.FromMilliseconds(holder.held_ms),
         Lease = holder.lease_ms <= 0 ? null : TimeSpan.FromMilliseconds(holder.lease_ms),

@@ -2,18 +2,19 @@ using System.Runtime.InteropServices;
 
 namespace Pawl;
 
-// Lets the dashboard of Pawl.AspNetCore notice that a server may have restarted.
 public sealed partial class LockProvider
 {
     /// <summary>The number of connections to the store that this provider has established so far.</summary>
-    internal unsafe long ConnectCount
+    internal long ConnectCount => ReadStats().connects;
+
+    /// <summary>The number of long holds that others want.</summary>
+    internal long LongHoldCount => ReadStats().long_holds;
+
+    private unsafe Native.Stats ReadStats()
     {
-        get
-        {
-            var stats = new Native.Stats { size = (nuint)sizeof(Native.Stats) };
-            Result.Of(Native.pawl_client_stats(Client.Pointer, &stats)).ThrowIfFailed();
-            return stats.connects;
-        }
+        var stats = new Native.Stats { size = (nuint)sizeof(Native.Stats) };
+        Result.Of(Native.pawl_client_stats(Client.Pointer, &stats)).ThrowIfFailed();
+        return stats;
     }
 }
 
@@ -29,5 +30,6 @@ internal static unsafe partial class Native
         public long acquires, reentries, waits, busy, canceled, failed, releases, renewals, late_renewals, failed_renewals;
         public long lost_taken, lost_expired, lost_unreachable, lost_max_hold, lost_revoked, connects, commands, held, waiting;
         public fixed long wait_ms[21], hold_ms[21]; // each is a struct pawl_hist
+        public long long_holds;
     }
 }

@@ -13,8 +13,8 @@ public static class LockProviderExtensions
     /// <param name="locks">The provider.</param>
     /// <param name="request">A lock name, or a <see cref="LockRequest"/> with options.</param>
     /// <param name="work">
-    /// The code to run under the lock. Its token is canceled when the lock is lost, at the maximum hold time (180 s by
-    /// default), and when the caller's token is canceled. Work that ignores the token keeps the lock only until the
+    /// The code to run under the lock. Its token is canceled when the lock is lost, at the maximum hold time (see
+    /// <see cref="PawlOptions.MaxHold"/>), and when the caller's token is canceled. Work that ignores the token keeps the lock only until the
     /// maximum hold time and <see cref="PawlOptions.Grace"/> have passed.
     /// </param>
     /// <param name="timeout">How long to wait for the lock, as in <see cref="ILockProvider.AcquireAsync"/>.</param>

@@ -24,7 +24,8 @@ public sealed class PawlOptions
     /// <summary>
     /// The maximum hold time, which keeps hung work from holding a lock forever. After it,
     /// <see cref="ILockHandle.LostToken"/> is canceled. 100 ms to 30 days, or <see cref="Timeout.InfiniteTimeSpan"/>.
-    /// Default 180 s. A value below the default lease shortens that lease too.
+    /// A value below the default lease shortens that lease too. The default is 180 s in a running HTTP request and for
+    /// a handle that was dropped without its disposal, and otherwise 24 hours.
     /// </summary>
     public TimeSpan? MaxHold { get; set => field = DurationRange.MaxHold.Check(value); }
 

@@ -41,7 +41,7 @@ class Client(native.Unpicklable):
             settings are its parameters: see docs/urls.md.
         wait: The default wait timeout of lock().
         lease: The default lease of lock(): 30 seconds, or max_hold if that is shorter.
-        max_hold: The default maximum hold time of lock(): 180 seconds, or lease if that is longer.
+        max_hold: The maximum hold time of each lock() that sets none. See lock() for its default.
         grace: The default grace period of lock(): 5 seconds.
         prefix: Prepended to every lock name. Clients that share locks need the same prefix.
         name: The client's name, which operators see. Default: the program's name.
@@ -113,7 +113,8 @@ class Client(native.Unpicklable):
             lease: The lock's time to live, which is renewed automatically. If the holder crashes,
                 the lock becomes free within this time. 0.1 to 3600 seconds. Default: 30.
             max_hold: The maximum hold time. After it, the lock counts as lost, and the work must
-                stop. None means no limit. Default: 180 seconds.
+                stop. None means no limit. Default: 24 hours, but 180 seconds in a request that
+                pawl's middleware sees, and for a handle that the program has dropped.
             grace: The time that the work gets to stop after max_hold, before the lock is released
                 by force. It is capped at a third of the lease. Default: 5 seconds.
             min_hold: The lock stays taken for this long after the grant, even if it is released.
@@ -269,7 +270,7 @@ class Client(native.Unpicklable):
         name = to_text(name)
         holders = [
             handle
-            for handle in self._connector.connection().handles.copy().values()
+            for handle in self._connector.connection().list_handles()
             if name in handle.names and handle._pointer and token in (None, handle.token_for(name))
         ]
         flags = (native.FORCE_NOW if now else 0) | (native.FORCE_FOREIGN if foreign else 0)
@@ -309,11 +310,11 @@ class Client(native.Unpicklable):
 
     def stats(self) -> Stats:
         """Return the client's counters. Does not contact the store."""
-        connection, values = self._connector.connection(), native.Stats(ctypes.sizeof(native.Stats))
+        connection = self._connector.connection()
         # A synchronous acquire may try once before it waits. libpawl counts a failed try as an
         # acquire of its own, so subtract those.
         repeated = connection.repeated_tries.copy()
-        check(connection.call(native.client_stats, values))
+        values = connection.read_stats()
         return Stats(
             **{
                 field.name: getattr(values, field.name) - repeated[field.name]

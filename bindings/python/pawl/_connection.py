@@ -24,7 +24,7 @@ from typing import Any, Protocol, TypeVar
 from . import _credentials, _green
 from . import _native as native
 from ._calls import Calls, Completion
-from ._errors import MAX_HOLD_ADVICE, UsageError, check, logger
+from ._errors import MAX_HOLD_ADVICE, Error, UsageError, check, logger
 from ._loop_watch import LoopWatch
 from ._records import Event
 from ._waiters import Waiter, call_in_loop
@@ -64,6 +64,8 @@ class LossListener(Protocol):
 
     def _on_loss(self, result: int) -> None: ...
 
+    def _on_long_hold(self) -> None: ...
+
 
 class Connection:
     """A libpawl client, and the dispatch thread that receives its results and loss events.
@@ -89,6 +91,9 @@ class Connection:
         # freeing a handle. Without it, `if lock.try_acquire(): work()` would release the lock
         # before the work.
         self.handles: dict[int, LossListener] = {}
+        # After 180 s, a handle moves here, so that the garbage collector can prove it dropped. The
+        # second item is what must not be finalized with it.
+        self.weak_handles: dict[int, tuple[weakref.ref[LossListener], object]] = {}
         # Counts the unsuccessful first tries after which the acquire went on to wait.
         # Client.stats() subtracts them, so that each acquire counts once.
         self.repeated_tries: collections.Counter[str] = collections.Counter()
@@ -269,6 +274,8 @@ class Connection:
         text = line.decode(errors="replace")
         if kind in (native.LOG_KIND_MAX_HOLD_NEAR, native.LOG_KIND_MAX_HOLD_LOST):
             text += f"; {_MISSED_RELEASE_ADVICE}; {MAX_HOLD_ADVICE}"
+        elif kind == native.LOG_KIND_LONG_HOLD:
+            text += f", with max_hold in lock() or in the Client; {_MISSED_RELEASE_ADVICE}"
         log = functools.partial(
             logger.log,
             _LOG_LEVELS[level - native.LOG_ERROR],
@@ -288,19 +295,36 @@ class Connection:
             _green.original("time", "sleep")(_GREEN_POLL_S)
         _credentials.supply(target, fetched[0] if fetched else None)
 
-    def _on_event(self, handle_id: int, _: int, event: int, result: int) -> None:
+    def _on_event(self, handle_id: int, _lock: int, event: int, result: int) -> None:
         """Pass a loss that libpawl reports on its event thread to the dispatch thread.
 
         The holder is not notified here, because that can start a thread for on_lost. libpawl's
         threads block all signals, and a thread that they start would inherit that mask.
         """
-        if event in (native.EVENT_EXPIRING, native.EVENT_LOST):
-            if handle := self.handles.get(handle_id):
-                self._deferred.append(functools.partial(handle._on_loss, result))
-                self._wake()
-            # The store may still have a rejected lock, whose holder must learn of a later loss.
-            if event == native.EVENT_LOST and result != native.ELOST_FENCED:
-                self.handles.pop(handle_id, None)
+        weak, _ = self.weak_handles.get(handle_id, (None, 0))
+        if not (handle := (weak and weak()) or self.handles.get(handle_id)):
+            return
+        if event == native.EVENT_LONG_HOLD:
+            self._deferred.append(handle._on_long_hold)
+        elif event in (native.EVENT_EXPIRING, native.EVENT_LOST):
+            self._deferred.append(functools.partial(handle._on_loss, result))
+        self._wake()
+        # The store may still have a rejected lock, whose holder must learn of a later loss.
+        if event == native.EVENT_LOST and result != native.ELOST_FENCED:
+            self.forget(handle_id)
+
+    def forget(self, handle_id: int) -> None:
+        self.handles.pop(handle_id, None)
+        self.weak_handles.pop(handle_id, None)
+
+    def list_handles(self) -> list[LossListener]:
+        weakly_held = (weak() for weak, _ in self.weak_handles.copy().values())
+        return [*self.handles.copy().values(), *filter(None, weakly_held)]
+
+    def read_stats(self) -> native.Stats:
+        values = native.Stats(ctypes.sizeof(native.Stats))
+        check(self.call(native.client_stats, values))
+        return values
 
     # ---- The dispatch thread ----
 
@@ -396,13 +420,11 @@ class Connection:
         # The client has closed, so nothing renews its locks. Report each as lost, unless the
         # interpreter is exiting.
         self._run_deferred()
-        handles, self.handles = self.handles, {}
-        if not self._exiting:
-            # Iterate over a copy. Another thread may have read self.handles just before the swap,
-            # and can still add or remove a handle in the old dictionary.
-            for handle in handles.copy().values():
-                if handle._pointer:
-                    handle._on_loss(native.ECLOSED)
+        handles = self.list_handles()
+        self.handles, self.weak_handles = {}, {}
+        for handle in handles:
+            if handle._pointer and not self._exiting:
+                handle._on_loss(native.ECLOSED)
 
     def close_soon(self) -> None:
         """Make the dispatch thread close the client, without waiting for it.
@@ -475,6 +497,15 @@ class Connector:
         self._closed = True
         for connection in self._connections.copy().values():
             connection.close()
+
+
+def count_long_holds() -> int:
+    """Return how many long holds of this process others want."""
+    total = 0
+    for connection in _open.copy():
+        with contextlib.suppress(Error):  # it has closed, or belongs to the parent process
+            total += connection.read_stats().long_holds
+    return total
 
 
 class _CloseAtExit:

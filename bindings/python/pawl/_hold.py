@@ -8,6 +8,7 @@ import ctypes
 import logging
 import threading
 import time
+import weakref
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from ctypes import byref, c_size_t
 from typing import Any, NamedTuple, TypeVar
@@ -29,7 +30,7 @@ from ._names import Name, encode_name, to_text
 from ._owner import Owner
 from ._records import Event, EventKind
 from ._sqlalchemy import Acquirer
-from ._transaction import Transaction, keys_of
+from ._transaction import Transaction, current_request, keys_of
 from ._usage import Usage
 from ._waiters import TaskWaiter, ThreadWaiter, Waiter
 
@@ -83,6 +84,7 @@ class Hold:
     _enterable: Sequence[Transaction] = ()  # those whose kept locks the acquire may enter
     _is_kept = False  # the caller has released the hold, but a transaction still needs it
     _is_rolled_back = False  # no transaction that has kept the hold has committed
+    _is_watched = False  # see _on_long_hold()
     _cancel_id: ctypes.c_uint64 | None = None
     _failure: Error | None = None
     _wait_ms = native.NO_WAIT
@@ -207,6 +209,8 @@ class Hold:
         self._wait_ms = options.wait_ms = options.wait_ms or default_wait_ms
         if self._needs_events:
             options.on_event, options.on_event_arg = self._connection.on_event, self._id
+        if (request := current_request.get()) and request.is_running:
+            options.flags |= native.SHORT_HOLD
         if owner:
             options.owner = owner._pointer
         if self._outer:
@@ -451,7 +455,31 @@ class Hold:
             self._usage.end()
         # Break a reference cycle: the watcher refers to the block, which refers to this handle.
         self._watcher = None
-        self._connection.handles.pop(self._id, None)
+        self._connection.forget(self._id)
+
+    # ---- The default maximum hold time ----
+
+    def _outlive_request(self) -> None:
+        if not self._released:
+            native.lock_set_short_hold(self._pointer, 0)
+
+    def _on_long_hold(self) -> None:
+        """Drop pawl's own reference, so that __del__() runs if the program has none either."""
+        if not self._is_first("_long_hold_seen"):  # each name of a multi-key lock reports it
+            return
+        connection, self._is_watched = self._connection, True
+        needed = self._pointer, self._settings.connector
+        connection.weak_handles[self._id] = weakref.ref(self), needed
+        if not connection.handles.pop(self._id, None):  # it was released meanwhile
+            connection.forget(self._id)
+
+    def __del__(self) -> None:
+        # After `if lock.try_acquire(): work()`, the work still needs the grace period and on_lost.
+        if not self._is_watched:
+            return
+        if self._connection.weak_handles.pop(self._id, None) is not None:
+            self._connection.handles[self._id] = self
+            native.lock_set_short_hold(self._pointer, 1)
 
     # ---- Loss ----
 

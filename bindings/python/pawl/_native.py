@@ -26,9 +26,9 @@ EBUSY, ENOTHELD, ENOTLOCKED, EUNCONFIRMED = -100, -102, -103, -104
 ELOST_TAKEN, ELOST_EXPIRED, ELOST_UNREACHABLE, ELOST_MAX_HOLD, ELOST_REVOKED = range(-110, -115, -1)
 ELOST_FENCED = -115
 CLASS_USAGE, CLASS_DENIED = 1, 4
-EVENT_EXPIRING, EVENT_LOST = 2, 3
+EVENT_EXPIRING, EVENT_LOST, EVENT_LONG_HOLD = 2, 3, 4
 MODE_EXCLUSIVE, MODE_SHARED, MODE_SEMAPHORE = 0, 1, 2
-NO_RENEW = 1
+NO_RENEW, SHORT_HOLD = 1, 2
 KEEP_WORKING = 1
 EAGER = 2
 CAP_FIFO, CAP_FAST_TRY = 0x001, 0x100
@@ -49,7 +49,8 @@ LOG_ERROR = 1
     LOG_KIND_MAX_HOLD_NEAR,
     LOG_KIND_MAX_HOLD_LOST,
     LOG_KIND_PRIVATE_FOLDER,
-) = range(1, 13)
+    LOG_KIND_LONG_HOLD,
+) = range(1, 14)
 SQL_SQLITE, SQL_POSTGRESQL, SQL_MYSQL = 0, 1, 2
 SQL_TABLE, SQL_CLAIM, SQL_CHECK = 0, 1, 2
 FOREVER, NO_WAIT, UNLIMITED, NO_GRACE = -1, -2, -1, -2
@@ -119,7 +120,7 @@ class OwnerInfo(ctypes.Structure):
         *_fields(c_int64, "waiting_ms count"),
         ("token", c_uint64),
         *_fields(c_int64, "remaining_ms lease_ms since_ms held_ms hard_deadline_ms"),
-        *_fields(c_int, "revoked in_transaction fixed_lease"),
+        *_fields(c_int, "revoked in_transaction fixed_lease long_hold"),
     ]
 
 
@@ -160,8 +161,6 @@ class Report(ctypes.Structure):
 
 
 class Stats(ctypes.Structure):
-    """The start of struct pawl_stats. The histograms at its end are not used, and are left out."""
-
     _fields_ = [
         ("size", c_size_t),
         *_fields(
@@ -170,6 +169,8 @@ class Stats(ctypes.Structure):
             "late_renewals failed_renewals lost_taken lost_expired lost_unreachable "
             "lost_max_hold lost_revoked connects commands held waiting",
         ),
+        *_fields(c_uint64 * 21, "wait_ms hold_ms"),  # each is a struct pawl_hist
+        ("long_holds", c_uint64),
     ]
 
 
@@ -273,6 +274,7 @@ lock_hold_count = _function("lock_hold_count", c_int, c_void_p)
 lock_owner = _function("lock_owner", c_char_p, c_void_p)
 lock_lease_ms = _function("lock_lease_ms", c_int64, c_void_p)
 lock_max_hold_ms = _function("lock_max_hold_ms", c_int64, c_void_p)
+lock_set_short_hold = _function("lock_set_short_hold", c_int, c_void_p, c_int)
 lock_remaining_ms = _function("lock_remaining_ms", c_int64, c_void_p)
 
 transaction_new = _function("transaction_new", c_int, c_void_p, _OUT)

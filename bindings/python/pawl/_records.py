@@ -180,7 +180,7 @@ class Report:
 
 @dataclass(frozen=True)
 class Stats:
-    """A client's counters in this process. All are running totals, except `held` and `waiting`.
+    """A client's counters in this process. All are running totals, except the last three.
 
     Attributes:
         acquires: Successful acquires.
@@ -201,6 +201,7 @@ class Stats:
         commands: Requests sent to the store.
         held: Locks held now.
         waiting: Pending acquires, including those that wait in this client.
+        long_holds: Locks without a `max_hold` that are held for over 180 s, and that others want.
     """
 
     acquires: int
@@ -221,6 +222,7 @@ class Stats:
     commands: int
     held: int
     waiting: int
+    long_holds: int = 0
 
 
 def _seconds(ms: int) -> float | None:

@@ -36,12 +36,14 @@ class RequestScope(Transaction):
 
     Attributes:
         keeps_lock_of: Whether a decorated function's lock must last until the request ends.
+        is_running: While it is true, the request's locks have the short default `max_hold`.
         transactions: Django's transactions that were open while a kept lock was in use.
         around_view: The transactions that Django middleware had opened when the view started.
         outer_transactions: SQLAlchemy's that began outside the request, and keep a lock of it.
     """
 
     has_committed = True  # a loss that the release finds may have harmed the request's work
+    is_running = True
 
     def __init__(self, keeps_lock_of: EndpointTest) -> None:
         super().__init__()
@@ -64,12 +66,21 @@ class RequestScope(Transaction):
     def add(self, hold: Hold) -> None:
         """Register a newly acquired lock, so that check() tests it until it is released."""
         with self._mutex:
+            if not self.is_running:
+                return hold._outlive_request()
             self._acquired = [*(held for held in self._acquired if not held._released), hold]
         # An async view runs on another thread than the transactions of the middleware around it.
         # Raising LockLost there would not stop their commit, so they check the lock themselves.
         if asyncio._get_running_loop():
             for transaction in self.around_view:
                 transaction.loss_checks.append(hold._find_loss)
+
+    def stop_running(self) -> None:
+        """Give the long default `max_hold` to the locks of work that goes on after the response."""
+        with self._mutex:
+            self.is_running, acquired, self._acquired = False, self._acquired, []
+        for hold in acquired:
+            hold._outlive_request()
 
     def check(self) -> None:
         """Raise LockLost if the request still uses a lock that it has lost."""
@@ -112,6 +123,7 @@ class RequestScope(Transaction):
                         transaction.keep(hold)
         finally:
             releases = self.end()
+            self.stop_running()
         for each in self.outer_transactions:
             if each.holds:
                 error = LockLost(

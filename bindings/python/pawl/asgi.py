@@ -141,6 +141,8 @@ class _Response:
         self.has_ended = self.has_started and not message.get("more_body")
         if not self._holds_back(message):
             await self.flush()
+        if self.has_ended:
+            self._request.stop_running()  # background tasks follow
 
     def _holds_back(self, message: Any) -> bool:
         """Return whether the message would complete the response while a lock is still held."""

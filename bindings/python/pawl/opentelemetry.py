@@ -7,6 +7,7 @@ from typing import Any
 
 from opentelemetry import metrics, trace  # type: ignore
 
+from ._connection import count_long_holds
 from ._errors import LOSS_REASONS, LockLost, StoreError
 from ._records import Event
 
@@ -46,6 +47,12 @@ class Observer:
             "pawl.lock.wait.failures",
             "{acquire}",
             "Acquires that timed out, or got an error from the store",
+        )
+        meter.create_observable_gauge(
+            "pawl.lock.long_holds",
+            [lambda _: [metrics.Observation(count_long_holds())]],
+            "{lock}",
+            "Locks without a max_hold that are held for over 180 s, and that others want",
         )
         # Start the counters at zero. Prometheus sees no increase in a series that begins with 1.
         for reason in (*LOSS_REASONS.values(), "fenced"):

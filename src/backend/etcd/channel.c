@@ -23,6 +23,7 @@
 #include "net/dialer.h"
 #include "net/hosts.h"
 #include "net/loop.h"
+#include "net/probe.h"
 #include "net/stream.h"
 #include "net/tls.h"
 #include "platform/libc.h"
@@ -117,6 +118,32 @@ struct pawli_rpc *pawli_rpc_call(struct pawli_etcd *etcd, const struct pawli_grp
     return rpc;
 }
 
+static void disconnect(struct pawli_etcd *etcd, int error, const char *reason);
+
+/* A member that is slow to commit would still greet the probe at once. It also answers this. */
+static void ping(void *arg)
+{
+    pawli_grpc_ping(&((struct pawli_etcd *)arg)->grpc);
+}
+
+static void replace_dead_connection(void *arg)
+{
+    disconnect(arg, PAWL_ECONNECT, PAWLI_NO_REPLY);
+}
+
+static void schedule_probe(struct pawli_etcd *etcd)
+{
+    /* The preface of HTTP/2, and an empty SETTINGS frame. */
+    static const char preface[] = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\4\0\0\0\0\0";
+    static const struct pawli_probe_protocol http2 = { preface, sizeof preface - 1, ping,
+                                                       replace_dead_connection };
+    int64_t limit_ms = pawli_silence_limit_ms(etcd->ordered.env);
+
+    if (etcd->probe == NULL && limit_ms < etcd->ordered.env->options->command_timeout_ms)
+        etcd->probe =
+            pawli_probe_schedule(current_dialer(etcd), pawli_after_ns(limit_ms), &http2, etcd);
+}
+
 static int start_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
 {
     const struct pawli_store_env *env = etcd->ordered.env;
@@ -139,6 +166,8 @@ static int start_rpc(struct pawli_etcd *etcd, struct pawli_rpc *rpc)
     if (!rpc->call.method->streaming) {
         rpc->deadline_ns = pawli_boot_ns() + timeout_ms * PAWLI_NS_PER_MS;
         etcd->n_unary++;
+        if (!rpc->handshake)
+            schedule_probe(etcd);
     }
     /* The first request of a connection gets only this member's share of the connect timeout, so
      * that a silent member leaves time to try the other members. Later login steps get a full reply
@@ -177,6 +206,7 @@ static void disconnect(struct pawli_etcd *etcd, int error, const char *reason)
 
     (void)snprintf(detail, sizeof detail, "etcd %.80s: %.160s", etcd->authority, reason);
     etcd->state = PAWLI_CHANNEL_DOWN;
+    pawli_probe_stop(&etcd->probe);
     pawli_loop_unwatch(&etcd->watch);
     pawli_loop_timer_clear(env->loop, &etcd->timer);
     pawli_grpc_close(&etcd->grpc);
@@ -413,7 +443,8 @@ static void on_socket_ready(struct pawli_watch *watch, unsigned what)
     ptrdiff_t len = 0;
     int rc = 0;
 
-    (void)what;
+    if ((what & PAWLI_IN) != 0)
+        pawli_probe_stop(&etcd->probe);
     for (int i = 0;
          i < 256 && rc == 0 && (len = pawli_stream_read(&etcd->stream, data, sizeof data)) > 0; i++)
         rc = pawli_grpc_receive(&etcd->grpc, data, (size_t)len);
@@ -501,6 +532,7 @@ void pawli_channel_start(struct pawli_store *store)
 void pawli_channel_close(struct pawli_etcd *etcd)
 {
     etcd->state = PAWLI_CHANNEL_CLOSED;
+    pawli_probe_stop(&etcd->probe);
     pawli_loop_unwatch(&etcd->watch);
     pawli_grpc_close(&etcd->grpc);
     fail_all(etcd, &etcd->running, PAWL_ECLOSED, NULL);

@@ -150,6 +150,11 @@ int pawli_grpc_open(struct pawli_grpc *grpc)
     return to_result(rc);
 }
 
+void pawli_grpc_ping(struct pawli_grpc *grpc)
+{
+    (void)nghttp2_submit_ping(grpc->session, NGHTTP2_FLAG_NONE, NULL);
+}
+
 void pawli_grpc_close(struct pawli_grpc *grpc)
 {
     nghttp2_session_del(grpc->session);

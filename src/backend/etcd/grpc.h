@@ -47,6 +47,7 @@ int pawli_grpc_open(struct pawli_grpc *grpc);
  * destroyed. */
 void pawli_grpc_close(struct pawli_grpc *grpc);
 int pawli_grpc_receive(struct pawli_grpc *grpc, const void *data, size_t len);
+void pawli_grpc_ping(struct pawli_grpc *grpc);
 /* Appends all pending frames to grpc->output. */
 int pawli_grpc_produce(struct pawli_grpc *grpc);
 

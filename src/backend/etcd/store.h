@@ -84,6 +84,7 @@ struct pawli_etcd {
     struct pawli_watch watch;
     struct pawli_grpc grpc;
     struct pawli_timer timer;
+    struct pawli_probe *probe; /* or NULL */
     char authority[280];
     char *token; /* the authentication token that etcd issued, or NULL */
 

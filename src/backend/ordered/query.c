@@ -10,12 +10,16 @@
 #include "backend/admin.h"
 #include "backend/backend.h"
 #include "backend/ordered/recipe.h"
+#include "backend/lifetime.h"
 #include "backend/ordered/record.h"
 #include "backend/ordered/view.h"
 #include "core/lock_name.h"
 #include "platform/libc.h"
+#include "platform/platform.h"
 #include "util/buf.h"
 #include "util/glob.h"
+
+#define TRY_READ_INTERVAL_NS (1000 * PAWLI_NS_PER_MS)
 #include "util/list.h"
 
 struct query {
@@ -55,7 +59,7 @@ static int64_t age_ms(int64_t then_ms)
 }
 
 static bool describe_entry(const struct query *q, const struct pawli_entry *entry, bool holds,
-                           struct pawl_lock_info *info)
+                           bool has_waiters, struct pawl_lock_info *info)
 {
     struct pawli_record record;
     bool native = pawli_record_parse(entry->value, &record);
@@ -85,7 +89,6 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
     item->lease_ms = record.lease_ms;
     item->since_ms = record.since_ms;
     item->held_ms = age_ms(record.since_ms);
-    item->hard_deadline_ms = record.hard_deadline_ms;
     item->revoked = record.revoked;
     item->in_transaction = entry->has_ended;
     if (pawli_record_outlasts_lease(&record, entry->remaining_ms, &lease_left_ms)) {
@@ -94,6 +97,7 @@ static bool describe_entry(const struct query *q, const struct pawli_entry *entr
         else
             item->count = 0; /* as after a release, only the minimum hold is left */
     }
+    pawli_lifetime_describe(item, pawli_record_lifetime_ms(&record), has_waiters);
     return true;
 }
 
@@ -109,7 +113,8 @@ static int describe_lock(const struct query *q, size_t n_holders)
         bool holds = i < n_holders;
 
         if ((holds ? info->holders_len : info->waiters_len) < PAWL_INFO_LIST_MAX &&
-            !describe_entry(q, &q->request.entries[i], holds, info)) {
+            !describe_entry(q, &q->request.entries[i], holds, n_holders < q->request.n_entries,
+                            info)) {
             pawl_lock_info_free(info);
             return PAWL_ENOMEM;
         }
@@ -274,29 +279,101 @@ static void on_reply(struct pawli_ordered_request *request, int result, const ch
         revoke_next_holder(q, pawli_count_holders(request->entries, request->n_entries));
 }
 
-int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query)
+/* Starts a query with a detailed list of the queue. */
+static int start_with_list(struct pawli_ordered_store *store, struct pawli_query *query,
+                           void (*done)(struct pawli_ordered_request *request, int result,
+                                        const char *detail))
 {
-    struct query *q = calloc(1, sizeof *q);
+    struct query *q = malloc(sizeof *q);
     int rc;
 
     if (q == NULL)
         return PAWL_ENOMEM;
-    q->store = PAWLI_CONTAINER(store, struct pawli_ordered_store, base);
-    q->query = query;
-    if (query->kind == PAWLI_QUERY_HOLDERS) {
-        query_holders(q);
-        return 0;
-    }
-    q->request = (struct pawli_ordered_request){ .op = PAWLI_ORDERED_LIST,
-                                                 .name = query->name,
-                                                 .wants_list = true,
-                                                 .wants_details = true,
-                                                 .is_inspection = true,
-                                                 .done = on_reply };
-    rc = q->store->transport->submit(q->store, &q->request);
+    *q = (struct query){ .store = store,
+                         .query = query,
+                         .request = { .op = PAWLI_ORDERED_LIST,
+                                      .name = query->name,
+                                      .wants_list = true,
+                                      .wants_details = true,
+                                      .is_inspection = done == on_reply,
+                                      .done = done } };
+    rc = store->transport->submit(store, &q->request);
     if (rc < 0)
         free(q);
     return rc;
+}
+
+int pawli_ordered_query(struct pawli_store *base, struct pawli_query *query)
+{
+    struct pawli_ordered_store *store = PAWLI_CONTAINER(base, struct pawli_ordered_store, base);
+    struct query *q;
+
+    if (query->kind != PAWLI_QUERY_HOLDERS)
+        return start_with_list(store, query, on_reply);
+    q = malloc(sizeof *q);
+    if (q == NULL)
+        return PAWL_ENOMEM;
+    *q = (struct query){ .store = store, .query = query };
+    query_holders(q);
+    return 0;
+}
+
+/* Parses a holder's entry, and applies a try to its lifetime. Returns whether that has changed. */
+static bool apply_try(const struct pawli_entry *holder, struct pawli_record *ret_record)
+{
+    int64_t old_ms, new_ms;
+
+    if (!pawli_record_parse(holder->value, ret_record) || holder->has_ended)
+        return false;
+    old_ms = pawli_record_lifetime_ms(ret_record);
+    new_ms = pawli_lifetime_after_try(old_ms, age_ms(ret_record->since_ms));
+    pawli_record_set_lifetime(ret_record, new_ms);
+    return new_ms != old_ms;
+}
+
+bool pawli_ordered_must_record_try(struct pawli_ordered_store *store, const struct pawli_name *name,
+                                   const struct pawli_entry *holder)
+{
+    struct pawli_recent_try *recent = &store->recent_tries[name->hash % PAWLI_RECENT_TRIES];
+    struct pawli_record record;
+
+    if (holder->value != NULL)
+        return apply_try(holder, &record);
+    /* The lists of PostgreSQL and ZooKeeper have no values, so finding out costs a request. Only a
+     * renewal stores a special lifetime, and a loop of tries need not look each time. */
+    if ((holder->created != 0 && holder->version == holder->created) ||
+        (recent->name_hash == name->hash && pawli_boot_ns() < recent->at_ns + TRY_READ_INTERVAL_NS))
+        return false;
+    *recent = (struct pawli_recent_try){ name->hash, pawli_boot_ns() };
+    return true;
+}
+
+static void on_try_reply(struct pawli_ordered_request *request, int result, const char *detail)
+{
+    struct query *q = PAWLI_CONTAINER(request, struct query, request);
+    struct pawli_record record;
+
+    if (result == PAWLI_ENTRY_CHANGED) {
+        submit(q, PAWLI_ORDERED_LIST);
+        return;
+    }
+    if (result < 0 || request->op != PAWLI_ORDERED_LIST || request->n_entries != 1 ||
+        !apply_try(request->entries, &record)) {
+        finish(q, result, detail);
+        return;
+    }
+    request->entry = *request->entries;
+    free((char *)request->value);
+    request->value = pawli_record_format(&record, NULL, NULL);
+    if (request->value == NULL)
+        finish(q, PAWL_ENOMEM, NULL);
+    else
+        submit(q, PAWLI_ORDERED_UPDATE);
+}
+
+int pawli_ordered_record_try(struct pawli_ordered_store *store, struct pawli_query *query)
+{
+    return start_with_list(store, query, on_try_reply);
 }
 
 int pawli_scan_names(const struct pawli_admin *admin, struct pawli_scan *scan,

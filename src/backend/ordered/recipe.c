@@ -41,6 +41,7 @@
 #include "backend/admin.h"
 #include "backend/backend.h"
 #include "backend/freeze.h"
+#include "backend/lifetime.h"
 #include "backend/ordered/anchor.h"
 #include "backend/ordered/record.h"
 #include "backend/ordered/view.h"
@@ -163,6 +164,9 @@ struct hold {
     int64_t since_ns; /* when the acquire, release or withdrawal began */
     /* After this time a failing release or withdrawal may stop, because the entry has expired. */
     int64_t expiry_ns;
+    /* After a busy try, tells the holder about it. Its `done` is set while that is due or running.
+     * The hold is not finished until then, so that a process that exits at once still tells. */
+    struct pawli_query notice;
 };
 
 /* What the request in flight is for. */
@@ -468,8 +472,7 @@ static bool can_grant(struct contender *c, const struct hold *h)
 static void record_grant_time(const struct hold *h, struct pawli_record *record)
 {
     record->since_ms = pawli_unix_ms();
-    record->hard_deadline_ms =
-        h->base.max_lifetime_ms > 0 ? record->since_ms + h->base.max_lifetime_ms : 0;
+    pawli_record_set_lifetime(record, h->base.max_lifetime_ms);
 }
 
 /* Returns when the owner first got the lock, on the boot clock. The minimum hold time counts from
@@ -658,6 +661,34 @@ static bool try_would_wait(const struct contender *c, const struct hold *h, size
                              n_entries >= pawli_capacity(entries->mode, entries->limit));
 }
 
+static void step(struct contender *c);
+
+static void on_notice_done(struct pawli_query *query, int result, const char *detail)
+{
+    (void)result;
+    (void)detail;
+    query->done = NULL;
+    step(PAWLI_CONTAINER(query, struct hold, notice)->contender);
+}
+
+static void refuse_try(struct contender *c, struct hold *h)
+{
+    /* The holder sees any waiter itself. */
+    if (c->request.n_entries == 1 &&
+        pawli_ordered_must_record_try(c->store, c->view->name, c->request.entries))
+        h->notice.done = on_notice_done;
+    report_busy(h);
+}
+
+static void send_notice(struct contender *c, struct hold *h)
+{
+    if (h->notice.done == NULL || h->notice.name != NULL)
+        return;
+    h->notice.name = h->base.name;
+    if (c->store->closing || pawli_ordered_record_try(c->store, &h->notice) < 0)
+        h->notice.done = NULL;
+}
+
 /* Handles a new list of the queue: fails the acquires that it rules out, and decides whether the
  * owner's entry holds the lock or has to wait. */
 static void apply_list(struct contender *c)
@@ -690,7 +721,7 @@ static void apply_list(struct contender *c)
                       "this store cannot re-enter a lock that the owner has in another client");
         else if (h->state == ACQUIRING && h->base.try_once && c->state == ABSENT && !c->must_list &&
                  try_would_wait(c, h, n_holders))
-            report_busy(h);
+            refuse_try(c, h);
     }
     if (is_waiter(c->state))
         transition(c, own < n_holders ? AT_FRONT : BEHIND);
@@ -928,8 +959,6 @@ static bool reserve_entry(struct contender *c, struct hold *h)
     }
     return true;
 }
-
-static void step(struct contender *c);
 
 static void drain_backlog(struct pawli_timer *timer)
 {
@@ -1244,8 +1273,9 @@ static bool send_renewal(struct contender *c)
                 name_renewer(c, h, &record);
                 store_min_hold(h, &record);
             }
-            if (renewal->lifts_lifetime)
-                record.hard_deadline_ms = 0;
+            pawli_record_set_lifetime(
+                &record, pawli_lifetime_after_renewal(pawli_record_lifetime_ms(&record),
+                                                      renewal->lifetime_change));
             keep_ms = set_record_lease(c, &record, renewal->lease_ms);
             c->attempt.value = pawli_record_format(&record, NULL, NULL);
             c->attempt.renewal = renewal;
@@ -1426,6 +1456,8 @@ static void check_hold(const struct contender *c, const struct hold *h)
         PAWL_INVARIANT(2, h->entry_created != c->entry.created || c->state == HOLDING);
     if (h->sent_ns != 0 && copy_is_current)
         PAWL_INVARIANT(3, pawli_record_has_hold(&c->record, h->base.id));
+    if (h->notice.done != NULL)
+        return; /* its own request is in flight */
     if (h->state != GRANTED)
         PAWL_INVARIANT(6, has_request_in_flight(c) || pawli_timer_is_set(&c->timer) ||
                               (h->state == ACQUIRING && has_place));
@@ -1461,7 +1493,7 @@ static void check_invariants(const struct contender *c)
 
 static bool is_finished(const struct contender *c, const struct hold *h)
 {
-    if (h == c->attempt.hold)
+    if (h == c->attempt.hold || h->notice.done != NULL)
         return false;
     if (h->state == DONE || c->store->closing)
         return true;
@@ -1523,6 +1555,7 @@ static void step(struct contender *c)
             settle_hold(c, h);
         if (h->state == ACQUIRING && is_due(acquire_deadline_ns(c, h), &wake_ns))
             time_out_hold(c, h);
+        send_notice(c, h);
     }
     finish_holds(c);
     if (is_unused(c)) {

@@ -29,6 +29,7 @@
 #include "util/timers.h"
 
 #define PAWLI_ENTRY_KEY_SIZE 128
+#define PAWLI_RECENT_TRIES 16
 /* The limit on the total size of a client's ZooKeeper node paths. ZooKeeper ends a session with one
  * transaction that lists the paths of all its nodes. If that transaction exceeds 1 MB, the whole
  * ensemble stops and may not restart (ZOOKEEPER-4306). */
@@ -293,6 +294,11 @@ struct pawli_ordered_store {
     int64_t silent_since_ns;
     bool closing;
 
+    /* Private to query.c: when a try has last read the holder of a lock, by the name's hash. */
+    struct pawli_recent_try {
+        uint64_t name_hash;
+        int64_t at_ns;
+    } recent_tries[PAWLI_RECENT_TRIES];
     struct pawli_anchor anchors[PAWLI_ANCHORS]; /* private to anchor.c; by the hash of the name */
 };
 
@@ -358,6 +364,12 @@ int pawli_ordered_release_detached(struct pawli_store *store, struct pawli_hold 
 int pawli_ordered_renew(struct pawli_store *store, struct pawli_renewal *renewal);
 int pawli_ordered_extend(struct pawli_store *store, struct pawli_renewal *renewal);
 int pawli_ordered_query(struct pawli_store *store, struct pawli_query *query);
+
+/* If a try has found this entry alone in the queue, returns whether to call the next function. */
+bool pawli_ordered_must_record_try(struct pawli_ordered_store *store, const struct pawli_name *name,
+                                   const struct pawli_entry *holder);
+/* Tells the holder of the query's `name` about a try: see backend/lifetime.h. */
+int pawli_ordered_record_try(struct pawli_ordered_store *store, struct pawli_query *query);
 
 #define PAWLI_ORDERED_FUNCTIONS                                                                    \
     .acquire = pawli_ordered_acquire, .cancel = pawli_ordered_cancel,                              \

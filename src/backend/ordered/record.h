@@ -61,6 +61,17 @@ char *pawli_record_format(const struct pawli_record *record, const char *drop_id
 bool pawli_record_outlasts_lease(const struct pawli_record *record, int64_t remaining_ms,
                                  int64_t *ret_lease_left_ms);
 
+/* The maximum lifetime, as in backend/lifetime.h. */
+static inline int64_t pawli_record_lifetime_ms(const struct pawli_record *record)
+{
+    return record->hard_deadline_ms != 0 ? record->hard_deadline_ms - record->since_ms : 0;
+}
+
+static inline void pawli_record_set_lifetime(struct pawli_record *record, int64_t lifetime_ms)
+{
+    record->hard_deadline_ms = lifetime_ms != 0 ? record->since_ms + lifetime_ms : 0;
+}
+
 /* Returns the owner's re-entry count: the sum of the counts of all holds. Only for display. */
 int pawli_record_count_handles(const struct pawli_record *record);
 /* Overwrites the hold's re-entry count in `value`, the text from which `record` was parsed. Does

@@ -171,7 +171,7 @@ static void send_query(struct pawli_pg_connection *c, enum pawli_pg_state state,
 void pawli_pg_connection_send(struct pawli_pg_connection *c, const char *sql, int n_params,
                               const char *const *params)
 {
-    int64_t timeout_ms = c->env->options->command_timeout_ms;
+    int64_t timeout_ms = pawli_silence_limit_ms(c->env);
 
     if (sql == pawli_pg_schema_sql)
         timeout_ms = MAX(timeout_ms, c->env->options->connect_timeout_ms);

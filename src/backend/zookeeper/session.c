@@ -60,12 +60,21 @@ static void fail_tasks(struct pawli_list *list, int error, const char *detail)
         task->fail(task, error, detail);
 }
 
+/* Each length of lease has its own session, whose timeout is up to three ticks longer. So a short
+ * lease does not shorten the reply timeout of the long leases. */
+static int64_t reply_timeout_ms(const struct pawli_zk_session *s)
+{
+    int64_t half_lease_ms = (s->requested_timeout_ms - 3 * s->store->tick_ms) / 2;
+
+    return MIN(MAX(pawli_silence_limit_ms(s->store->ordered.env), half_lease_ms),
+               options_of(s)->command_timeout_ms);
+}
+
 static void restart_reply_timeout(struct pawli_zk_session *s)
 {
     if (s->state == PAWLI_ZK_CONNECTED)
-        s->deadline_ns = pawli_list_empty(&s->in_flight)
-                             ? PAWLI_NEVER
-                             : pawli_after_ns(options_of(s)->command_timeout_ms);
+        s->deadline_ns =
+            pawli_list_empty(&s->in_flight) ? PAWLI_NEVER : pawli_after_ns(reply_timeout_ms(s));
 }
 
 void pawli_zk_submit(struct pawli_zk_session *session, struct pawli_zk_task *task)

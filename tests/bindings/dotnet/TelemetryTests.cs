@@ -43,6 +43,7 @@ public sealed class TelemetryTests
             "pawl.lock.held exclusive = 0",
             "pawl.lock.hold.duration exclusive lost = 1",
             "pawl.lock.hold.duration exclusive released = 1",
+            "pawl.lock.long_holds = 0",
             "pawl.lock.lost exclusive revoked = 1",
             "pawl.lock.wait.duration exclusive acquired = 2",
             "pawl.lock.wait.duration exclusive busy = 1",
@@ -104,7 +105,12 @@ public sealed class TelemetryTests
             var words = new List<object?> { metric.Name };
             foreach (var tag in point.Tags)
                 words.Add(tag.Value);
-            yield return $"{string.Join(' ', words)} = {(metric.MetricType == MetricType.Histogram ? point.GetHistogramCount() : point.GetSumLong())}";
+            yield return $"{string.Join(' ', words)} = " + metric.MetricType switch
+            {
+                MetricType.Histogram => point.GetHistogramCount(),
+                MetricType.LongGauge => point.GetGaugeLastValueLong(),
+                _ => point.GetSumLong(),
+            };
         }
     }
 }

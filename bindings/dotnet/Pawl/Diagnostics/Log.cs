@@ -11,6 +11,8 @@ internal static partial class Log
         "For longer work, raise MaxHold in the LockRequest, in PawlOptions or in a scheduled job's options, or MaxHoldSeconds in [Lock]";
     public const string MissedReleaseAdvice =
         "If the work has already ended, the lock was never released: dispose its handle with 'await using'. " + SlowWorkAdvice;
+    public const string LongHoldAdvice = "MaxHold in the LockRequest or in PawlOptions. If the work has already ended, the"
+        + " lock was never released: dispose its handle with 'await using', or end its scope";
     public const string LongScopeAdvice = "Its scope has not ended, and IScopedLocks holds a lock until then. Create a scope"
         + " for each job, row or event, and call BindToScope on it";
     public const string LongTransactionAdvice = "Its transaction has not ended, and keeps the lock until then. Raise MaxHold,"

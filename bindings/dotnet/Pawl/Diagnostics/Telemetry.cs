@@ -1,5 +1,6 @@
 using System.Diagnostics;
 using System.Diagnostics.Metrics;
+using System.Runtime.CompilerServices;
 
 namespace Pawl;
 
@@ -13,6 +14,7 @@ internal sealed class Telemetry(Meter meter)
 
     private static readonly ActivitySource Source = new(Name);
     private static readonly Meter SharedMeter = new(Name);
+    private static readonly ConditionalWeakTable<Meter, Telemetry> ByMeter = [];
     private static readonly KeyValuePair<string, object?> TimeoutTag = new("error.type", "timeout"), StoreErrorTag = new("error.type", "store");
 
     // Histogram buckets in seconds, from 1 ms (an acquire on a nearby store) to 10 minutes (a long job).
@@ -34,11 +36,17 @@ internal sealed class Telemetry(Meter meter)
         meter.CreateCounter<long>("pawl.lock.wait.failures", "{acquire}", "Acquires that timed out, or got an error from the store.");
 
     /// <summary>
-    /// Creates the telemetry of one provider, on the factory's meter, or on a process-wide meter if there is no
-    /// factory.
+    /// Returns the telemetry on the factory's meter, or on a process-wide meter if there is no factory.
     /// </summary>
     /// <remarks>The factory disposes its own meter. Providers that use the same meter share its instruments.</remarks>
-    public static Telemetry For(IMeterFactory? factory) => new(MeterOf(factory));
+    public static Telemetry For(IMeterFactory? factory) => ByMeter.GetValue(MeterOf(factory), meter =>
+    {
+        var telemetry = new Telemetry(meter);
+        meter.CreateObservableGauge("pawl.lock.long_holds",
+            () => LockHandle.ProvidersWithLongHolds().Where(provider => provider.Telemetry == telemetry).Sum(provider => provider.LongHoldCount),
+            "{lock}", "Locks without a MaxHold that are held for over 180 s, and that others want.");
+        return telemetry;
+    });
 
     public static Meter MeterOf(IMeterFactory? factory) => factory?.Create(Name) ?? SharedMeter;
 

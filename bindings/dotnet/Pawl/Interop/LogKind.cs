@@ -18,4 +18,5 @@ internal enum LogKind
     MaxHoldNear,
     MaxHoldLost,
     PrivateFolder,
+    LongHold,
 }

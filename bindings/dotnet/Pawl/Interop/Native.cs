@@ -23,14 +23,14 @@ internal static unsafe partial class Native
     public const int ELOST_TAKEN = -110, ELOST_EXPIRED = -111, ELOST_UNREACHABLE = -112;
     public const int ELOST_MAX_HOLD = -113, ELOST_REVOKED = -114, ELOST_FENCED = -115;
     public const int CLASS_USAGE = 1, CLASS_DENIED = 4;
-    public const int EVENT_LOST = 3;
+    public const int EVENT_LOST = 3, EVENT_LONG_HOLD = 4;
     public const int MODE_EXCLUSIVE = 0, MODE_SHARED = 1, MODE_SEMAPHORE = 2;
     public const int KIND_PAWL = 0;
     public const int SQL_SQLITE = 0, SQL_POSTGRESQL = 1, SQL_MYSQL = 2, SQL_SQLSERVER = 3;
     public const int SQL_TABLE = 0, SQL_CLAIM = 1, SQL_CHECK = 2;
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
-    public const uint EAGER = 2, NO_RENEW = 1, FORCE_NOW = 1, LIST_TRACES = 2, REDACT_REMOVE = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
+    public const uint EAGER = 2, NO_RENEW = 1, SHORT_HOLD = 2, FORCE_NOW = 1, LIST_TRACES = 2, REDACT_REMOVE = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
     public const long FOREVER = -1, NO_WAIT = -2, NO_GRACE = -2;
     public const long LEASE_MIN_MS = 100, LEASE_MAX_MS = 3600000, WAIT_MAX_MS = 604800000, MAX_HOLD_MAX_MS = 2592000000;
 
@@ -80,7 +80,7 @@ internal static unsafe partial class Native
         public long pid, process_start;
         public nint boot_id;
         public long waiting_ms, count, token, remaining_ms, lease_ms, since_ms, held_ms, hard_deadline_ms;
-        public int revoked, in_transaction, fixed_lease;
+        public int revoked, in_transaction, fixed_lease, long_hold;
     }
 
     public struct LockInfo
@@ -252,6 +252,9 @@ internal static unsafe partial class Native
     public static partial long pawl_lock_lease_ms(LockPointer handle);
     [LibraryImport(Library)]
     public static partial long pawl_lock_max_hold_ms(LockPointer handle);
+
+    [LibraryImport(Library)]
+    public static partial int pawl_lock_set_short_hold(LockPointer handle, int is_short);
     [LibraryImport(Library)]
     public static partial long pawl_lock_remaining_ms(LockPointer handle);
     [LibraryImport(Library)]

@@ -174,6 +174,8 @@ internal sealed class NativeClient
         };
         if (kind == LogKind.MaxHoldNear)
             line += $". {LockHandle.GetMaxHoldAdvice(client, line)}";
+        else if (kind == LogKind.LongHold)
+            line += $", with {Log.LongHoldAdvice}";
         // Wait until the previous log entry is written. If the logger blocks, new lines then stay in libpawl's bounded
         // queue, instead of piling up here without a limit.
         Task.WaitAny(client.lastReport, client.closing.Task);

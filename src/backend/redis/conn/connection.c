@@ -21,6 +21,7 @@
 #include "net/dialer.h"
 #include "net/endpoint.h"
 #include "net/loop.h"
+#include "net/probe.h"
 #include "net/stream.h"
 #include "net/tls.h"
 #include "platform/libc.h"
@@ -32,6 +33,7 @@
 #include "util/timers.h"
 
 #define READ_SIZE 16384
+#define PING "*1\r\n$4\r\nPING\r\n"
 #define SILENT_CLOSES_BEFORE_PING 2
 #define TLS_ALERT 0x15 /* first byte of a TLS alert record */
 
@@ -156,6 +158,7 @@ static void mark_unusable(struct pawli_conn *conn)
 static void close_socket(struct pawli_conn *conn, bool reset)
 {
     mark_unusable(conn);
+    pawli_probe_stop(&conn->probe);
     pawli_loop_timer_clear(conn->config->loop, &conn->timer);
     pawli_loop_unwatch(&conn->watch);
     pawli_stream_close(&conn->stream, reset);
@@ -589,10 +592,35 @@ static void schedule_reply_timeout(struct pawli_conn *conn)
         pawli_loop_timer_set(conn->config->loop, &conn->timer, conn->reply_deadline_ns);
 }
 
+static void replace_dead_socket(void *arg)
+{
+    fail_socket(arg, pawli_conn_error(arg, PAWL_ECONNECT, PAWLI_NO_REPLY));
+}
+
+static void update_probe(struct pawli_conn *conn, int64_t sent_ns)
+{
+    static const struct pawli_probe_protocol ping = { PING, sizeof PING - 1, NULL,
+                                                      replace_dead_socket };
+    int64_t limit_ms = pawli_silence_limit_ms(conn->config->env);
+    bool has_replied = sent_ns != conn->oldest_sent_ns;
+
+    conn->oldest_sent_ns = sent_ns;
+    if (has_replied)
+        pawli_probe_stop(&conn->probe);
+    if (conn->probe != NULL || sent_ns == PAWLI_NEVER ||
+        limit_ms == conn->config->env->options->command_timeout_ms)
+        return;
+    conn->probe = pawli_probe_schedule(
+        &conn->dialer, (has_replied ? pawli_boot_ns() : sent_ns) + limit_ms * PAWLI_NS_PER_MS,
+        &ping, conn);
+}
+
 void pawli_conn_expect_reply(struct pawli_conn *conn, int64_t sent_ns)
 {
     int64_t timeout_ns = conn->config->opts->command_timeout_ms * PAWLI_NS_PER_MS;
 
+    if (conn->may_probe && conn->config->env != NULL)
+        update_probe(conn, sent_ns);
     conn->reply_deadline_ns = sent_ns == PAWLI_NEVER ? PAWLI_NEVER : sent_ns + timeout_ns;
     if (!pawli_timer_is_set(&conn->timer) || conn->reply_deadline_ns < conn->timer.at_ns)
         schedule_reply_timeout(conn);

@@ -38,6 +38,7 @@ struct pawli_conn_config {
     /* Set this group of members before pawli_conn_config_init(). All others start as zero. */
     struct pawli_loop *loop;
     const struct pawl_client_options *opts;
+    const struct pawli_store_env *env; /* optional; provides pawli_silence_limit_ms() */
     struct pawli_credentials *credentials;
     const struct pawli_address_map *address_map;
     bool use_tls;
@@ -102,6 +103,8 @@ struct pawli_conn {
     /* If set, this connection must reach the same server as the connection `follows`. It dials only
      * while `follows` is ready, uses the same IP address, and does not send SELECT. */
     const struct pawli_conn *follows;
+    /* If set, a probe looks after pawli_silence_limit_ms() whether the connection has died. */
+    bool may_probe;
     /* Called with code 0 when the connection becomes ready, and with an error code when it is lost
      * or a connection attempt fails. */
     void (*on_state)(struct pawli_conn *conn, int code);
@@ -130,6 +133,8 @@ struct pawli_conn {
      * on the state. */
     struct pawli_timer timer;
     int64_t reply_deadline_ns;
+    int64_t oldest_sent_ns;
+    struct pawli_probe *probe; /* or NULL */
     int64_t ready_ns;
     /* When the current outage began, or 0 while the connection is ready. If a reply was missing
      * when the connection failed, this is the send time of that command. */

@@ -329,6 +329,7 @@ void pawli_pipeline_init(struct pawli_pipeline *pipeline, struct pawli_conn_conf
     pipeline->conn.on_state = on_state;
     pipeline->conn.on_reply = on_reply;
     pawli_conn_init(&pipeline->conn, config, endpoint);
+    pipeline->conn.may_probe = true;
 }
 
 void pawli_pipeline_destroy(struct pawli_pipeline *pipeline)

@@ -12,6 +12,7 @@
 #include <pawl_admin.h>
 
 #include "backend/admin.h"
+#include "backend/lifetime.h"
 #include "backend/redis/conn/resp.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/keys.h"
@@ -74,12 +75,8 @@ bool pawli_redis_is_lock_field(const char *field)
     return field[0] == '@' || looks_like_an_owner(field);
 }
 
-static int64_t hard_deadline_ms(int64_t granted_ms, int64_t lifetime_ms)
-{
-    return lifetime_ms == 0 || lifetime_ms > PAWLI_LIFTED_BY_MS / 2 ? 0 : granted_ms + lifetime_ms;
-}
-
-static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int64_t now_ms)
+static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int64_t now_ms,
+                       bool has_waiters)
 {
     const redisReply *owner = entry->element[OWNER];
     struct pawl_owner_info *holder = pawli_lock_info_add(info, PAWLI_HOLDER, owner->str, owner->len,
@@ -95,7 +92,7 @@ static bool add_holder(struct pawl_lock_info *info, const redisReply *entry, int
     holder->token = (uint64_t)number_at(entry, TOKEN, NUMBER_MAX);
     holder->since_ms = number_at(entry, GRANTED_MS, NUMBER_MAX);
     holder->lease_ms = number_at(entry, LEASE_MS, NUMBER_MAX);
-    holder->hard_deadline_ms = hard_deadline_ms(holder->since_ms, lifetime_ms);
+    pawli_lifetime_describe(holder, lifetime_ms, has_waiters);
     holder->revoked = (int)number_at(entry, REVOKED, 1);
     if (info->kind == PAWL_KIND_PAWL) {
         /* The clock may have been set back, and the ledger may not know the time of the grant. */
@@ -137,7 +134,7 @@ static bool fill_info(struct pawl_lock_info *info, const redisReply *reply)
     info->mode = (enum pawl_mode)number_at(reply, MODE, PAWL_MODE_SEMAPHORE);
     info->limit = (int)number_at(reply, LIMIT, INT_MAX);
     for (size_t i = 0; i < reply->element[HOLDERS]->elements; i++)
-        if (!add_holder(info, reply->element[HOLDERS]->element[i], now_ms))
+        if (!add_holder(info, reply->element[HOLDERS]->element[i], now_ms, n_waiters > 0))
             return false;
     for (size_t i = 0; i < reply->element[WAITERS]->elements; i++)
         if (!add_waiter(info, reply->element[WAITERS]->element[i], now_ms))
@@ -236,7 +233,7 @@ struct pawl_lock_info *pawli_redis_read_plain_record(const struct pawli_name *na
     holder->token = (uint64_t)token;
     holder->since_ms = granted_us / 1000;
     holder->lease_ms = lease_ms;
-    holder->hard_deadline_ms = hard_deadline_ms(holder->since_ms, lifetime_ms);
+    pawli_lifetime_describe(holder, lifetime_ms, false);
     holder->held_ms = MAX(now_ms - holder->since_ms, 0);
     return info;
 }

@@ -43,6 +43,7 @@ int pawli_topology_configure(struct pawli_url *url, const struct pawli_store_env
 {
     *config = (struct pawli_conn_config){ .loop = env->loop,
                                           .opts = env->options,
+                                          .env = env,
                                           .credentials = env->credentials,
                                           .use_tls = url->tls,
                                           .address_map = map,

@@ -47,6 +47,7 @@ assert points() == {
     ("pawl.lock.hold.duration", "lost"): 1,
     ("pawl.lock.lost", "revoked"): 1,
     ("pawl.lock.held",): 0,
+    ("pawl.lock.long_holds",): 0,
     ("pawl.lock.wait.failures", "timeout"): 0,
     ("pawl.lock.wait.failures", "store"): 0,
     **{("pawl.lock.lost", reason): 0 for reason in other_reasons},

@@ -18,8 +18,6 @@
 
 -- Pass this as lease_ms to leave a holder's expiry unchanged.
 local KEEP_EXPIRY = 0
--- The maximum lifetime of a holder whose lifted lifetime a try has ended.
-local ENDED_LIFETIME_MS = 1
 
 -- Returns a new holder table. The caller must still add its holds and set its expiry.
 local function new_holder(hold, token, granted_ms)
@@ -88,13 +86,18 @@ end
 -- Updates the re-entry count and the minimum hold time of each stored hold from holds, a list like
 -- holder.holds that the client has sent. The counts are only shown to operators.
 --
--- If the list ends with LIFT_LIFETIME, also lifts the holder's maximum lifetime, unless it has none
--- (0), a try has ended it (see end_lifted_lifetime), or it is lifted already.
+-- If the list ends with LIFT_LIFETIME or MARK_LONG_HOLD, also changes the holder's maximum lifetime,
+-- as pawli_lifetime_after_renewal does in backend/lifetime.h.
 local function update_holds(holder, holds)
-  local lifetime_ms = string.find(holds, LIFT_LIFETIME, 1, true) and holder.max_lifetime_ms + 0 or 0
-  if lifetime_ms > ENDED_LIFETIME_MS and lifetime_ms <= LIFTED_BY_MS / 2 then
+  local change, lifetime_ms, new_ms = string.sub(holds, -1), holder.max_lifetime_ms + 0, nil
+  if change == LIFT_LIFETIME and lifetime_ms <= LIFTED_BY_MS / 2 then
+    new_ms = lifetime_ms + LIFTED_BY_MS
+  elseif change == MARK_LONG_HOLD and lifetime_ms < LONG_LIFETIME_MS then
+    new_ms = LONG_LIFETIME_MS
+  end
+  if new_ms and lifetime_ms > ENDED_LIFETIME_MS then
     -- save_holder does not rewrite the terms of a plain record, so make it use the group form.
-    holder.max_lifetime_ms, holder.plain_lease_ms = format_integer(lifetime_ms + LIFTED_BY_MS), nil
+    holder.max_lifetime_ms, holder.plain_lease_ms = format_integer(new_ms), nil
   end
   for item, id in string.gmatch(holds, '((%x+):%S+ )') do
     holder.holds = string.gsub(holder.holds, id .. ':%S+ ', item)
@@ -153,16 +156,21 @@ local function prolong(holder, lease_ms, now_ms)
   holder.expires_ms = math.min(holder.expires_ms, now_ms + holder.longest_lease_ms)
 end
 
--- A holder with a lifted lifetime outlasts the original one only while nobody wants the lock. A try
--- leaves nothing in the wait queue, so it calls this function when it finds the lock busy. If the
--- lock's only holder is such a one, its renewals extend it no further. Its expiry stays as it is.
-local function end_lifted_lifetime(record)
-  -- Only a group has swept_ms, and lifting a lifetime converts the record to a group.
+-- Tells the lock's only holder that a try has found the lock busy, as pawli_lifetime_after_try does
+-- in backend/lifetime.h. If that ends a lifted lifetime, renewals extend the lock no further. Its
+-- expiry stays as it is.
+local function record_try(record)
+  -- Only a group has swept_ms, and each special lifetime has converted the record to a group.
   local holder = record.swept_ms and record.size == 1 and list_holders(record)[1]
   local lifetime_ms = holder and holder.max_lifetime_ms + 0 or 0
-  if lifetime_ms <= LIFTED_BY_MS / 2 then return end
-  if record.now_ms < holder.granted_ms + lifetime_ms - LIFTED_BY_MS then return end
-  holder.max_lifetime_ms = format_integer(ENDED_LIFETIME_MS)
+  if lifetime_ms == LONG_LIFETIME_MS then
+    holder.max_lifetime_ms = format_integer(WANTED_LIFETIME_MS)
+  elseif lifetime_ms > LIFTED_BY_MS / 2 and
+         record.now_ms >= holder.granted_ms + lifetime_ms - LIFTED_BY_MS then
+    holder.max_lifetime_ms = format_integer(ENDED_LIFETIME_MS)
+  else
+    return
+  end
   --@import save_in_group
   save_in_group(record, holder)
 end
