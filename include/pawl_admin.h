@@ -305,11 +305,17 @@ int pawl_store_init(struct pawl_client *client, uint64_t token_offset, unsigned 
  * A revoked lock cannot be renewed. It becomes free when its holder releases it or its lease ends,
  * so revoking keeps mutual exclusion. Revoking also cancels the minimum hold time.
  *
+ * After a possible data loss, Redis lets holders restore their locks, so PAWL_FORCE_NOW cannot free
+ * one. The call waits until the server has checked for a loss: normally 1.5 s, and at most 10 s.
+ *
  * @param token Act only on the holder with this fencing token; 0 for all holders.
  * @param flags 0 to revoke, or PAWL_FORCE_NOW and optionally PAWL_FORCE_FOREIGN.
  * @retval PAWL_OK         The lock was revoked or freed.
  * @retval PAWL_ENOTLOCKED Nobody holds it.
  * @retval PAWL_ENOTHELD   No holder has this token.
+ * @retval PAWL_ENOTREADY  The lock cannot be freed yet, and pawl_error_detail() says until when.
+ *                         In a recovery period of Redis, revoking still works. On PostgreSQL, the
+ *                         grant has ended, but a transaction that has checked it is still open.
  * @retval PAWL_EINVAL     Another library holds the lock, and PAWL_FORCE_FOREIGN is not set.
  * @retval PAWL_EWRONGTYPE The store has data that is not a lock under this name. It is not deleted.
  * @note Thread-safe.

@@ -158,23 +158,6 @@ static int force_release(const struct break_command *b, const struct pawl_owner_
     return pawl_force_release(b->client, b->info.name, holder->token, flags);
 }
 
-/* Returns true if an open database transaction still keeps @holder's lock from passing on. On
- * PostgreSQL, a transaction that has checked the lock blocks the next holder until the transaction
- * ends, even after --now. */
-static bool is_kept_by_transaction(const struct break_command *b,
-                                   const struct pawl_owner_info *holder)
-{
-    struct pawl_lock_info *current = NULL;
-    const struct pawl_owner_info *same = NULL;
-    bool is_kept;
-
-    if (pawl_inspect(b->client, b->info.name, &current) == PAWL_OK)
-        same = lock_find_holder(current, holder);
-    is_kept = same != NULL && same->in_transaction;
-    pawl_lock_info_free(current);
-    return is_kept;
-}
-
 static int report_result(const struct break_command *b, struct pawl_owner_info *holder, int result)
 {
     bool audited = write_audit_record(b, holder, result);
@@ -186,10 +169,7 @@ static int report_result(const struct break_command *b, struct pawl_owner_info *
         json_set_name(object, b->info.name, b->info.name_len);
         json_print(object);
     }
-    if (result == PAWL_OK && is_kept_by_transaction(b, holder))
-        print_notice(_("'%s' is free when the open transaction that checked it ends"),
-                     b->display_name);
-    else if (result == PAWL_OK && (b->now || holder_verdict(&b->info, holder) == VERDICT_MIN_HOLD))
+    if (result == PAWL_OK && (b->now || holder_verdict(&b->info, holder) == VERDICT_MIN_HOLD))
         print_notice(_("'%s' was force-released"), b->display_name);
     else if (result == PAWL_OK)
         print_notice(_("'%s' is revoked; it is free when its holder stops or its lease expires"),

@@ -37,6 +37,11 @@ The exit code is 1 if the lock is free, the token differs, or you decline.
 One call sees the 100 oldest holders, and writes an audit record for each one that it breaks.
 A lock that is kept only for its minimum hold time is freed at once.
 
+If the lock cannot be freed yet, the exit code is 251, and the message says until when. That
+happens with --now during a recovery period of Redis, in which revoking still works, and on
+PostgreSQL while a transaction that has checked the lock is open. Pass the application's prefix
+with --prefix, not as a part of NAME, or pawl cannot see the application's recovery period.
+
 After --now, two processes may believe that they hold the lock until the old holder's next renewal.
 Only a resource that checks fencing tokens is safe during that time. The exit code is 251 if the
 audit record cannot be written, even if the lock was revoked.

@@ -208,19 +208,62 @@ int pawl_reject(struct pawl_client *client, const char *name, uint64_t token)
 
 /* ---- Force-release ---- */
 
-int pawl_force_release(struct pawl_client *client, const char *name, uint64_t token, unsigned flags)
+/* How long a force-release repeats a request that the store refuses only briefly. */
+#define FORCE_RETRY_MAX_MS 10000
+
+/* Sends one request. Sets *@ret_retry_ms to the time after which to repeat it, or to 0. */
+static int force_once(struct pawl_client *client, const char *name, uint64_t token, unsigned flags,
+                      int64_t *ret_retry_ms)
 {
     struct pawli_operation *op;
-    int rc;
+    int rc = query_new(client, PAWLI_QUERY_REVOKE, name, &op);
 
-    if ((flags & ~(PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN)) != 0)
-        return pawli_fail(PAWL_EINVAL, "flags=%#x: only the now and foreign flags are valid",
-                          flags);
-    rc = query_new(client, PAWLI_QUERY_REVOKE, name, &op);
+    *ret_retry_ms = 0;
     if (rc < 0)
         return rc;
     query_of(op)->token = token;
     query_of(op)->flags = flags;
     pawli_client_await_start(client);
-    return pawli_operation_run(op, pawli_client_request_deadline_ns(client));
+    rc = pawli_operation_run(pawli_operation_ref(op), pawli_client_request_deadline_ns(client));
+    if (rc == PAWL_ENOTREADY)
+        *ret_retry_ms = query_of(op)->retry_ms;
+    pawli_operation_unref(op);
+    return rc;
+}
+
+static void sleep_ms(int64_t duration_ms)
+{
+    int64_t until_ns = pawli_after_ns(duration_ms);
+    struct pawli_mutex mutex = PAWLI_MUTEX_INIT;
+    struct pawli_cond never;
+
+    pawli_cond_init(&never);
+    pawli_mutex_lock(&mutex);
+    while (pawli_boot_ns() < until_ns)
+        pawli_cond_wait(&never, &mutex, until_ns);
+    pawli_mutex_unlock(&mutex);
+    pawli_cond_destroy(&never);
+    pawli_mutex_destroy(&mutex);
+}
+
+int pawl_force_release(struct pawl_client *client, const char *name, uint64_t token, unsigned flags)
+{
+    int64_t give_up_ns = pawli_after_ns(FORCE_RETRY_MAX_MS), retry_ms;
+    int rc;
+
+    if ((flags & ~(PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN)) != 0)
+        return pawli_fail(PAWL_EINVAL, "flags=%#x: only the now and foreign flags are valid",
+                          flags);
+    rc = pawli_client_check(client);
+    if (rc < 0)
+        return rc;
+    /* Another thread may close the client between two requests. */
+    (void)pawli_client_ref(client);
+    rc = force_once(client, name, token, flags, &retry_ms);
+    while (retry_ms > 0 && pawli_boot_ns() < give_up_ns) {
+        sleep_ms(retry_ms);
+        rc = force_once(client, name, token, flags, &retry_ms);
+    }
+    pawli_client_unref(client);
+    return rc;
 }

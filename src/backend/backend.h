@@ -249,6 +249,8 @@ struct pawli_query {
     /* A scan has just found no waiters, so an inspection may skip an expensive search for them. */
     bool expects_no_waiters;
     struct pawl_lock_info *info; /* the result of an inspection; the caller frees it */
+    /* Set with PAWL_ENOTREADY if the refusal normally ends within seconds: when to try again. */
+    int64_t retry_ms;
     void (*done)(struct pawli_query *query, int result, const char *detail);
 };
 

@@ -30,6 +30,9 @@ public interface ILockAdmin
     /// <param name="options">Null revokes the lock of all holders, without freeing it at once.</param>
     /// <param name="cancellationToken">Ends the wait for the result.</param>
     /// <returns>False if nobody held the lock, or no holder had the given fencing token.</returns>
+    /// <exception cref="LockStoreException">
+    /// The request failed, or the lock cannot be freed yet, as during a recovery period of Redis. The message says until when.
+    /// </exception>
     Task<bool> ForceReleaseAsync(
         string name, ForceReleaseOptions? options = null, CancellationToken cancellationToken = default);
 

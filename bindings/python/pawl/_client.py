@@ -263,7 +263,8 @@ class Client(native.Unpicklable):
             False if there was no such holder.
 
         Raises:
-            StoreError: The request failed.
+            StoreError: The request failed, or the lock cannot be freed yet, as during a recovery
+                period of Redis. The message says until when.
         """
         if token is not None and not 0 < token < 2**53:
             raise UsageError(f"token={token}: must be 1 to 2**53 - 1")

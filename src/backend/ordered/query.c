@@ -163,6 +163,7 @@ static void revoke_next_holder(struct query *q, size_t n_holders)
 {
     const struct pawli_entry *entries = q->request.entries;
     uint64_t token = q->query->token;
+    bool is_kept = false;
 
     if (q->last_holder_created == 0)
         q->last_holder_created = entries[n_holders - 1].created;
@@ -170,10 +171,16 @@ static void revoke_next_holder(struct query *q, size_t n_holders)
         if (token != 0 && token != (uint64_t)entries[i].created + q->request.token_offset)
             continue;
         q->matched = true;
+        is_kept |= entries[i].has_ended;
         if (!entries[i].has_ended && revoke_entry(q, &entries[i]))
             return;
     }
-    finish(q, q->matched ? 0 : PAWL_ENOTHELD, NULL);
+    if (is_kept)
+        finish(q, PAWL_ENOTREADY,
+               "the holder's grant has ended, but the lock is not free until the open transaction "
+               "that checked it ends");
+    else
+        finish(q, q->matched ? 0 : PAWL_ENOTHELD, NULL);
 }
 
 /* Reports `entries` as the holders to admission control, which uses them to recognize a re-entry

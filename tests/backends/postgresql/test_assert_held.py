@@ -16,7 +16,7 @@ from postgresql_helpers import (
 )
 
 from cases import await_true
-from pawl_cli import BUSY, pawl, try_lock
+from pawl_cli import BUSY, REFUSED, pawl, try_lock
 
 
 def renew(server, client):
@@ -202,7 +202,10 @@ def test_owner_behind_its_ended_entry_is_busy_and_then_gets_a_new_grant(server, 
 def test_open_transaction_outlasts_break_now(server, actor, connect):
     cursor = connect(server.url)
     check(cursor, actor(server.url).hold("a").token)
-    assert "open transaction" in pawl(server, "break", "--now", "--yes", "k", code=0).err
+    for flags in ["--now"], []:
+        refusal = pawl(server, "break", *flags, "--yes", "k", code=REFUSED).err
+        assert "open transaction" in refusal
+        assert '"result":"PAWL_ENOTREADY"' in refusal
     try_lock(server, code=BUSY)
     cursor.connection.commit()
     try_lock(server, code=0)
@@ -214,7 +217,7 @@ def test_holder_that_finds_its_entry_ended_does_not_pass_the_lock_on(server, act
     check(connect(server.url), client.hold("a").token)
     client.acq("waiter")
     client.await_waiters(1)
-    pawl(server, "break", "--now", "--yes", "k", code=0)
+    pawl(server, "break", "--now", "--yes", "k", code=REFUSED)
     assert client.release("a") != "PAWL_OK"
     assert_keeps_waiting(client, "waiter")
 

@@ -36,6 +36,17 @@ public sealed class TroubleshootingTests : IDisposable
     }
 
     [Fact]
+    public async Task AForceReleaseThatFreesNothingThrows()
+    {
+        await using var handle = await locks.AcquireAsync(new LockRequest("k") { Lease = Long * 10 }, Long);
+        // The server has no marker of a client with this setting, so it starts a recovery period.
+        using var admin = Connect(redis.Url + "?recovery_period=1h");
+        var error = await Assert.ThrowsAsync<LockStoreException>(() => admin.ForceReleaseAsync("k", new() { Immediately = true }));
+        Assert.Matches(@"was not freed.*Try again in \d+ s", error.Message);
+        Assert.NotNull(await admin.InspectAsync("k"));
+    }
+
+    [Fact]
     public async Task ForeignKeysAreNamed()
     {
         redis.Send("SETNX order:1 web-1");

@@ -88,6 +88,19 @@ def test_broken_minimum_hold_does_not_come_back_after_a_clean_restart(redis, cli
     assert is_free(redis)
 
 
+def test_minimum_hold_that_is_broken_during_a_recovery_does_not_come_back(redis):
+    url = redis.url + "?recovery_period=30s"
+    command(url, "init", "--force", code=0)
+    with pawl.Client(url) as client:
+        client.lock("job", min_hold=600).acquire().release()
+        redis("FLUSHALL")
+        await_true(lambda: redis("EXISTS", "job"), "the restored lock")
+        command(url, "break", "--yes", "job", code=0)
+        # The client checks its minimum holds every 10 s.
+        time.sleep(11)
+        assert not redis("EXISTS", "job")
+
+
 def test_checkpoint_does_not_outlive_a_flush(redis, client):
     client.lock("job", min_hold=7 * 24 * 3600).acquire().release()
     redis("FLUSHALL")

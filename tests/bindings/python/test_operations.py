@@ -13,10 +13,11 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from python_binding import ENVIRONMENT, PROGRAMS, is_free, pawl
 
+import pawl_cli
 import sharding_proxy
 import stores
 from cases import BUILD, await_true
-from redis_format import write_evicted_lock, write_lock_of_newer_format
+from redis_format import MARKER_PREFIX, write_evicted_lock, write_lock_of_newer_format
 from stores.redis import RedisServer
 
 
@@ -120,6 +121,16 @@ def test_revoked_lock_stays_taken_until_its_holder_stops(client, redis):
             assert operator.inspect("k").holders[0].revoked and not is_free(operator, "k")
             handle.extend(60)
         await_true(lambda: is_free(operator, "k"), "the release")
+
+
+def test_force_release_that_frees_nothing_raises_and_notifies_no_holder(redis):
+    url = redis.url + "?recovery_period=1h"
+    pawl_cli.pawl(url, "init", "--force", code=0)
+    with pawl.Client(url) as client, client.lock("k", lease=600) as handle:
+        redis("DEL", MARKER_PREFIX + "{0}")  # starts a recovery period
+        with pytest.raises(pawl.StoreError, match=r"was not freed.*Try again in \d+ s"):
+            client.force_release("k", now=True)
+        handle.check()
 
 
 def test_force_release_notifies_only_the_chosen_holder_of_the_same_client():

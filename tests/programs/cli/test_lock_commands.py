@@ -424,6 +424,29 @@ def test_every_command_explains_an_unusable_server():
         assert redis("EXISTS", "k") == 0
 
 
+def test_break_now_waits_out_a_short_wait(redis: Redis) -> None:
+    pawl(redis, "--prefix", "shop:", "acquire", "--lease", "1h", "o2", code=0)
+    # Without the prefix, this command finds no marker, as on a new server.
+    redis("DEL", redis_format.DEFAULT_MARKER)
+    assert "force-released" in pawl(redis, "break", "--now", "--yes", "shop:o2", code=0).err
+    assert not redis("EXISTS", "shop:o2")
+
+
+def test_break_now_fails_during_a_recovery_period_and_says_until_when(redis: Redis) -> None:
+    url = redis.url + "?recovery_period=1h"
+    pawl(url, "init", "--force", code=0)
+    pawl(url, "acquire", "--lease", "1h", "k", code=0)
+    redis("SAVE")
+    redis.restart()
+    done = pawl(url, "break", "--now", "--yes", "k", code=REFUSED)
+    assert re.search(r"was not freed.*Try again in 3[56]\d\d s", done.err)
+    assert '"result":"PAWL_ENOTREADY"' in done.err
+    assert "force-released" not in done.err
+    assert not redis_format.is_revoked(redis, "k")
+    pawl(url, "break", "--yes", "k", code=0)
+    assert redis_format.is_revoked(redis, "k")
+
+
 def test_break_revokes_the_inspected_grant_and_audits(redis, top):
     audit = os.path.join(top, "audit")
     assert pawl(redis, "break", "--yes", "k").code == 1

@@ -51,12 +51,13 @@ end
 --@import has_tombstone, was_only_evicted, new_holder, list_holders, remove_holder, add_hold
 --@import update_holds, prolong, has_room
 -- Returns whether another process has released the detached hold, or an operator has ended the hold.
--- After the loss, a release leaves a tombstone. For the time before, the token counter shows that
+-- After the loss, either leaves a tombstone. For the time before, the token counter shows that
 -- the server's data includes the grant. The hold cannot have expired there if it is younger than
 -- its first TTL, or is a minimum hold, which is stored at once. Reclaims raise the counter, and an
 -- eviction takes a lock without it, so it proves nothing in those cases.
 local function was_released()
   if is_detached and has_tombstone(tombstones, hold.id) then return true end
+  if has_tombstone(tombstones, FORCED_TOMBSTONE .. token) then return true end
   return not status.start_us and (not is_detached or age_ms + 0 < first_ttl_ms + 0) and
          (tonumber(redis.pcall('GET', counter)) or 0) >= token + 0 and
          not was_only_evicted(stamp, settings)

@@ -7,6 +7,9 @@ local EXCLUSIVE_MODE = '0'
 local SHARED_MODE = '1'
 local SEMAPHORE_MODE = '2'
 
+-- With a token appended, the tombstone of a minimum hold that an operator has removed.
+local FORCED_TOMBSTONE = 'b:'
+
 -- An encoded hold has the fields below, each followed by a NUL. The client already formats
 -- count_field, grant_field and terms as the lock's hash stores them (see record.lua), so the fast
 -- paths can copy them without parsing.
