@@ -77,6 +77,7 @@ static const struct command {
 "List the locks that match the glob PATTERN (default: all), longest held first.\n"
 "Locks of compatible clients, such as Redisson, are included. Listing does not block the store.\n"
 "\n"
+"  --all      include released locks in their minimum hold time, as --json does\n"
 "  --strings  include string keys that may be SET NX locks\n"
 "  --json     print a JSON array\n"
 "\n"

@@ -191,6 +191,8 @@ enum relation {
     UNRELATED,
     /* Same process, but another owner: possibly an independent request in the same service. */
     SAME_PROCESS,
+    /* Same process and label, such as the trace id of one request. */
+    SAME_LABEL,
     /* The waiter is the same owner, or a descendant of the holder's process, as in a nested pawl
      * run. */
     SAME_TASK
@@ -207,6 +209,16 @@ struct deadlock_search {
     size_t longest;
 };
 
+/* All leaders and standbys have the same label, so theirs does not identify a task. */
+static bool shares_label(const struct pawl_lock_info *lock, const struct pawl_owner_info *holder,
+                         const struct pawl_owner_info *waiter)
+{
+    const char *label = strchrnul(holder->owner, ':');
+
+    return *label != '\0' && strcmp(label, strchrnul(waiter->owner, ':')) == 0 &&
+           !is_healthy_leader(lock, holder);
+}
+
 static enum relation relation_to_holders(const struct pawl_lock_info *lock,
                                          const struct pawl_owner_info *waiter)
 {
@@ -222,10 +234,10 @@ static enum relation relation_to_holders(const struct pawl_lock_info *lock,
         if (waiter->pid <= 0 || strcmp(waiter->host, holder->host) != 0 ||
             strcmp(waiter->boot_id, holder->boot_id) != 0)
             continue;
-        if (waiter->pid == holder->pid)
-            relation = SAME_PROCESS;
-        else if (owner_is_ancestor(holder, waiter->pid))
+        if (waiter->pid != holder->pid && owner_is_ancestor(holder, waiter->pid))
             return SAME_TASK;
+        if (waiter->pid == holder->pid && relation != SAME_LABEL)
+            relation = shares_label(lock, holder, waiter) ? SAME_LABEL : SAME_PROCESS;
     }
     return relation;
 }
@@ -237,12 +249,9 @@ static bool waits_for_itself(const struct pawl_lock_info *lock,
                              const struct pawl_owner_info *waiter)
 {
     enum relation relation = relation_to_holders(lock, waiter);
-    const char *label = strchrnul(lock->holders[0]->owner, ':');
 
-    if (relation != SAME_PROCESS)
-        return relation == SAME_TASK;
-    return waiter->waiting_ms * 2 > lock->holders[0]->held_ms ||
-           (*label != '\0' && strcmp(label, strchrnul(waiter->owner, ':')) == 0);
+    return relation > SAME_PROCESS ||
+           (relation == SAME_PROCESS && waiter->waiting_ms * 2 > lock->holders[0]->held_ms);
 }
 
 static void check_queue(const struct pawl_lock_info *lock)
@@ -311,9 +320,10 @@ static void check_cycles(struct deadlock_search *s)
     const struct pawl_lock_info *found = find_cycle(s, 0);
     bool certain = found != NULL;
 
+    /* A common process is no evidence: its threads and requests wait for locks independently. */
     if (!certain) {
         memset(s->visited, 0, s->list->n_locks * sizeof *s->visited);
-        s->min_relation = SAME_PROCESS;
+        s->min_relation = SAME_LABEL;
         found = find_cycle(s, 0);
     }
     if (found != NULL) {
@@ -333,7 +343,8 @@ static void check_cycles(struct deadlock_search *s)
         report_add(LEVEL_INFO, "many-keys", _("no deadlock found, but only %d keys were scanned"),
                    MAX_SCANNED_KEYS);
     } else {
-        report_add(LEVEL_OK, "cycle", _("the holder waits for no other lock"));
+        report_add(LEVEL_OK, "cycle",
+                   _("no waiter for another lock has the holder's owner or label"));
     }
 }
 

@@ -102,10 +102,44 @@ static void print_json(const struct pawl_lock_list *list)
     (void)puts("]");
 }
 
-static void print_list(struct pawl_lock_list *list, bool strings)
+/* Returns true if nobody works under the lock or waits for it, as with the start record of a
+ * scheduled job. */
+static bool is_only_min_hold(const struct pawl_lock_info *info)
 {
-    struct winsize size = { 0 };
+    return info->n_waiters == 0 && info->n_holders == info->holders_len &&
+           holder_verdict(info, info_worst_holder(info)) == VERDICT_MIN_HOLD;
+}
 
+static void print_table(const struct pawl_lock_list *list, bool all)
+{
+    const void *mark = format_mark();
+    struct winsize size = { 0 };
+    bool has_waiters = false;
+    size_t n_shown = 0;
+
+    (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
+    for (size_t i = 0; i < list->n_locks; i++) {
+        if (!all && is_only_min_hold(list->locks[i]))
+            continue;
+        if (n_shown++ == 0)
+            print_line(_("LOCK"), _("HOLDER"),
+                       format_fixed("N", _("HELD"), _("LEFT"), _("QUEUE"), _("STATE")),
+                       size.ws_col);
+        print_row(list->locks[i], size.ws_col, use_color());
+        format_free_since(mark);
+        has_waiters |= list->locks[i]->n_waiters > 0;
+    }
+    if (has_waiters)
+        print_notice(
+            _("QUEUE counts only the waiters in the store; more can wait inside their processes"));
+    if (n_shown < list->n_locks)
+        print_notice(
+            _("released locks in their minimum hold time, such as start records of jobs: %zu; add --all to list them"),
+            list->n_locks - n_shown);
+}
+
+static void print_list(struct pawl_lock_list *list, bool strings, bool all)
+{
     if (list->n_unreadable > 0)
         print_error(
             _("locks in an unknown format version, not listed: %zu; upgrade all pawl clients"),
@@ -126,20 +160,7 @@ static void print_list(struct pawl_lock_list *list, bool strings)
         if (list->traces == PAWL_TRACES_NONE)
             print_notice(_("pawl has left nothing here; check the address and the prefix"));
     } else {
-        const void *mark = format_mark();
-        bool has_waiters = false;
-
-        (void)ioctl(STDOUT_FILENO, TIOCGWINSZ, &size);
-        print_line(_("LOCK"), _("HOLDER"),
-                   format_fixed("N", _("HELD"), _("LEFT"), _("QUEUE"), _("STATE")), size.ws_col);
-        for (size_t i = 0; i < list->n_locks; i++) {
-            print_row(list->locks[i], size.ws_col, use_color());
-            format_free_since(mark);
-            has_waiters |= list->locks[i]->n_waiters > 0;
-        }
-        if (has_waiters)
-            print_notice(_(
-                "QUEUE counts only the waiters in the store; more can wait inside their processes"));
+        print_table(list, all);
     }
 }
 
@@ -147,10 +168,11 @@ int command_ls(int argc, char **argv)
 {
     struct pawl_client *client = NULL;
     struct pawl_lock_list *list = NULL;
-    bool strings = false;
+    bool strings = false, all = false;
     unsigned flags = 0;
     const struct option_spec specs[] = {
         { "strings", OPTION_FLAG, .variable = &strings },
+        { "all", OPTION_FLAG, .variable = &all },
         { 0 },
     };
     int rc;
@@ -166,7 +188,7 @@ int command_ls(int argc, char **argv)
     rc = pawl_list(client, argc > optind ? argv[optind] : NULL,
                    flags | (strings ? PAWL_LIST_AMBIGUOUS : 0u), 0, &list);
     if (rc == PAWL_OK)
-        print_list(list, strings);
+        print_list(list, strings, all);
     else
         rc = print_list_failure(rc);
     pawl_lock_list_free(list);

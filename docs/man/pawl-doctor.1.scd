@@ -14,6 +14,9 @@ Show the store, prefix and config file in effect, and where each came from. Chec
 suggest fixes. With NAME, also check the holder, renewals and deadlocks.
 The exit code is 0 if all checks pass, 1 for warnings and 2 for failures.
 
+A holder counts as waiting for another lock only if a waiter has its owner, runs in one of its child
+processes, or has its label in the same process. In .NET, the label is the request's trace id.
+
 # OPTIONS
 
 *--symptom WORD*

@@ -18,6 +18,10 @@ that the list may be incomplete. The exit code is still 0.
 
 # OPTIONS
 
+*--all*
+	Include locks in the state min-hold that nobody waits for, such as the start records of
+	scheduled jobs. Without it, the table only counts them. --json always includes them.
+
 *--strings*
 	Include string keys that may be SET NX locks.
 

@@ -454,6 +454,29 @@ def test_detects_a_deadlock_between_nested_runs(redis, top):
         await_true(lambda: levels(diagnose(redis, "b")).get("cycle") != "fail", "no cycle")
 
 
+@pytest.mark.parametrize(
+    ("labels", "is_related"),
+    [(("request-1", "request-1"), True), (("request-1", "leader"), False), (("", ""), False)],
+)
+def test_names_a_chain_only_if_the_waiter_belongs_to_the_holder(redis, actor, labels, is_related):
+    def owner(number, label):
+        return f"{number:032x}" + (label and f":{label}")
+
+    def named(check):
+        found = [f for f in diagnose(redis, "a") if f["id"] == check]
+        return any("a -> b" in f["message"] for f in found)
+
+    first, second = actor(redis.url), actor(redis.url)
+    first.hold("held", "a", owner=owner(1, labels[0]))
+    second.hold("held", "b", owner=owner(2, labels[1]))
+    first.acq("wanted", "b", wait=600000, owner=owner(3, labels[1]))
+    first.await_waiters(1, "b")
+    assert named("chain") == is_related
+    second.acq("wanted", "a", wait=600000, owner=owner(4, labels[0]))
+    second.await_waiters(1, "a")
+    assert named("cycle") == is_related
+
+
 def user(redis, *changes):
     line = pawl(None, "acl", "--user", "app", "--prefix", "p:", "--operator").out
     redis(*acl_words(*shlex.split(line.replace(">PASSWORD", ">pw"))), *changes)

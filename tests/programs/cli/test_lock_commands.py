@@ -60,6 +60,18 @@ def rows(redis, *args):
     return json.loads(done.out)
 
 
+def test_ls_counts_minimum_holds_instead_of_listing_them(redis: Redis) -> None:
+    for name in ("record:1", "record:2", "wanted"):
+        pawl(redis, "run", "--min-hold", "1h", name, "--", "true", code=0)
+    with held(redis), started(redis, "run", "wanted", "--", "true"):
+        await_true(lambda: redis_format.n_waiters(redis, "wanted"), "the waiter")
+        done = pawl(redis, "ls", code=0)
+        assert [line.split()[0] for line in done.out.splitlines()] == ["LOCK", "wanted", "k"]
+        assert "jobs: 2; add --all" in done.err
+        assert pawl(redis, "ls", "--all", code=0).out.count("record:") == 2
+        assert len(rows(redis)) == 4
+
+
 def test_ls_survives_stop_and_continue(redis):
     """Simulates Ctrl-Z and fg during a scan."""
     redis("EVAL", "for i = 1, 300000 do redis.call('SET', 'key:' .. i, '') end", "0")
