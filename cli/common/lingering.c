@@ -50,7 +50,7 @@ const char *lingering_describe(struct pawl_client *client, const char *name,
         if ((names = read_note(client, name, info->holders[--i])) == NULL)
             return NULL;
     return format_text(
-        _("the job on %s has ended, and only its background processes hold the lock: %s. End them, or give that job --leftover leave or --leftover stop"),
+        _("the job on %s has ended, and only its background processes hold the lock: %s. End them, or give that job --leftover wait, leave or stop"),
         info->holders[0]->host, names);
 }
 

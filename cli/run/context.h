@@ -24,7 +24,7 @@
 #include "sys/signals.h"
 
 /* What to do with processes that outlive the job. LEFTOVER_DEFAULT waits like LEFTOVER_WAIT, but
- * says so even with --quiet, because the user may not expect such processes. */
+ * says so even with --quiet, and to other runs, because the user may not expect such processes. */
 enum leftover { LEFTOVER_DEFAULT, LEFTOVER_STOP, LEFTOVER_WAIT, LEFTOVER_LEAVE };
 
 /* The state that the frontend, the supervisor and the job (until exec) share through mmap(). */

@@ -221,8 +221,9 @@ static void name_work(struct leftovers *l, const struct process *list, size_t n)
     static const struct process unknown = { .pid = -1 };
     const char *names = name_processes(list, n);
 
-    /* During the minimum hold, other hosts must skip the job whether or not it has leftovers. */
-    if (boot_ns() >= l->min_hold_end_ns)
+    /* A note makes other runs fail instead of skipping the job. That would be wrong during the
+     * minimum hold, or if the user expects the leftovers and has said so with --leftover wait. */
+    if (l->run->leftover == LEFTOVER_DEFAULT && boot_ns() >= l->min_hold_end_ns)
         update_note(l, n > 0 ? list : &unknown, names);
     if (l->is_reported || boot_ns() < l->since_ns + REPORT_NS)
         return;

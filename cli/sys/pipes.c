@@ -121,10 +121,19 @@ bool pipes_connect(const struct pipes *pipes, const bool *first, const bool *sec
     return pipes_flow(pipes, first, second) || pipes_flow(pipes, second, first);
 }
 
+static bool is_pipe(const struct pipes *pipes, size_t process, unsigned long fd)
+{
+    for (const struct pipe_end *end = pipes->ends; end < pipes->ends + pipes->n_ends; end++)
+        if (end->process == process && (unsigned long)end->fd == fd)
+            return true;
+    return false;
+}
+
 bool pipes_is_blocked(const struct pipes *pipes, size_t process, pid_t pid)
 {
-    char text[64], *rest;
-    long call, first_argument;
+    char text[128], *rest;
+    unsigned long arguments[3];
+    long call;
     ssize_t n;
     int fd;
 
@@ -138,13 +147,26 @@ bool pipes_is_blocked(const struct pipes *pipes, size_t process, pid_t pid)
     call = strtol(text, &rest, 10);
     if (rest == text) /* "running" */
         return false;
-    if (call == SYS_wait4 || call == SYS_waitid || call == SYS_rt_sigsuspend)
+    for (size_t i = 0; i < sizeof arguments / sizeof arguments[0]; i++)
+        arguments[i] = strtoul(rest, &rest, 16);
+    switch (call) {
+    case SYS_wait4:
+    case SYS_waitid:
+    case SYS_rt_sigsuspend:
         return true;
-    first_argument = strtol(rest, NULL, 16);
-    for (const struct pipe_end *end = pipes->ends; end < pipes->ends + pipes->n_ends; end++)
-        if (end->process == process && end->fd == first_argument)
-            return call == SYS_read || call == SYS_write || call == SYS_writev;
-    return false;
+    case SYS_read:
+    case SYS_readv:
+    case SYS_write:
+    case SYS_writev:
+    case SYS_tee:
+    case SYS_vmsplice:
+    case SYS_sendfile: /* its first argument is the output, and its input is never a pipe */
+        return is_pipe(pipes, process, arguments[0]);
+    case SYS_splice:
+        return is_pipe(pipes, process, arguments[0]) || is_pipe(pipes, process, arguments[2]);
+    default:
+        return false;
+    }
 }
 
 bool pipes_has_full_input(void)

@@ -169,6 +169,14 @@ def test_later_run_names_the_leftovers_and_fails(redis, tmp_path, kind):
         assert run.wait(10) == 0
 
 
+def test_expected_background_work_is_an_ordinary_busy_lock(redis: Redis) -> None:
+    with started(redis, "run", "--leftover", "wait", "k", "--", "sh", "-c", "sleep 600 &") as run:
+        assert b"holding the lock" in run.stderr.readline()
+        assert pawl(redis, "run", "-q", "--on-busy", "skip", "k", "--", "false", code=0).err == ""
+        assert pawl(redis, "run", "-q", "-n", "k", "--", "false", code=BUSY).err == ""
+        assert "leftovers" not in pawl(redis, "doctor", "k").out
+
+
 def test_skip_stays_silent_during_a_minimum_hold(redis):
     with started(redis, "run", "--min-hold", "5m", "k", "--", "sh", "-c", "sleep 60 &") as run:
         assert b"holding the lock" in run.stderr.readline()
@@ -203,6 +211,26 @@ def test_background_command_that_waits_for_the_lock_runs_after_the_work(redis, t
     with started(redis, "run", "k", "--", "sh", "-c", job, cwd=tmp_path) as run:
         assert run.wait(30) == 0
         assert run.stdout.read() == b"work\nfollow-up\n"
+
+
+@pytest.mark.parametrize(
+    ("source", "sink"),
+    [
+        ("pass", "os.splice(0, os.pipe()[1], 99)"),
+        ("pass", "os.readv(0, [bytearray(99)])"),
+        ("[os.splice(f, 1, 4096) for _ in range(99)]", "os.read(0, 99)"),
+        ("[os.sendfile(1, f, None, 4096) for _ in range(99)]", "os.read(0, 99)"),
+    ],
+    ids=["splice-in", "readv", "splice-out", "sendfile"],
+)
+def test_filter_of_a_waiting_command_is_no_work(
+    redis: Redis, tmp_path: Path, source: str, sink: str
+) -> None:
+    """The Rust coreutils, which Ubuntu ships, copy with splice()."""
+    (tmp_path / "data").write_bytes(bytes(1 << 20))
+    python = f"{sys.executable} -Sc \"import os; f = os.open('data', 0); %s\""
+    job = f"{python % source} | {FOLLOW_UP} | {python % sink} &"
+    assert pawl(redis, "run", "k", "--", "sh", "-c", job, cwd=tmp_path).code == 0
 
 
 @pytest.mark.parametrize("work", ["time.sleep(1)", "[os.system(':') for _ in range(500)]"])
