@@ -12,7 +12,7 @@ import pytest
 import redis_format
 from actor import NO_RENEW
 from cases import await_true
-from pawl_cli import pawl
+from pawl_cli import DENIED, pawl
 from proxy import Proxy
 from stores.cluster import Cluster
 from stores.redis import RedisServer
@@ -325,6 +325,33 @@ def test_reconnect_without_info_starts_no_wait(actor):
         waits = redis_format.last_short_wait(server)
         use(actor(server.url + LOGIN))
         assert redis_format.last_short_wait(server) == waits
+
+
+@pytest.mark.new_server
+@pytest.mark.parametrize("rule", ["+script", "-script"])
+def test_scripts_of_other_applications_start_no_wait_without_info(actor, rule):
+    with RedisServer(users=[f"{USER} -info {rule}"]) as server:
+        use(actor(server.url + LOGIN))
+        waits = redis_format.last_short_wait(server)
+        # Redis 8 keeps only 500 scripts from EVAL, which is all that a user without SCRIPT can send.
+        for number in range(520 if rule == "+script" else 1):
+            server("EVAL", f"return {number}", 0)
+        use(actor(server.url + LOGIN))
+        assert redis_format.last_short_wait(server) == waits
+
+
+def test_cluster_that_hides_info_from_scripts_gets_safe_advice():
+    with Cluster(shards=1, replicas=0) as cluster:
+        node = cluster.primary()
+        with RestrictedScripts(node.port, "name == 'INFO'", "ERR not allowed") as service:
+            node("CONFIG", "SET", "cluster-announce-port", service.port)
+            await_true(lambda: node("CLUSTER", "SLOTS")[0][2][1] == service.port, "the new port")
+            refusal = pawl(service.url, "run", "-n", "k", "--", "true", code=DENIED).err
+            report = pawl(service.url, "doctor", code=2).out
+    assert "FAIL: scripts cannot read INFO" in report
+    assert "locks stay exclusive" not in report
+    for text in refusal, report:
+        assert re.search("use one server without shards.*can give a lock two holders", text)
 
 
 def test_failover_is_noticed_if_only_the_client_can_read_info(tmp_path, actor):

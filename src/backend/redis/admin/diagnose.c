@@ -564,6 +564,19 @@ static void check_node_timeout(struct server *s)
                PAWLI_DECIMAL(outage_ms), PAWLI_DECIMAL(lease_ms));
 }
 
+static const char use_one_server[] = N_(
+    "use one server without shards and without recovery_period; with recovery_period=0, a flush or a failover can give a lock two holders");
+
+/* Some services answer the client's INFO, but refuse it in scripts. The client's cannot replace the
+ * script's: a flush or a failover after it would go unnoticed on a connection that stays open. */
+static bool hides_info_from_scripts(struct server *s)
+{
+    const redisReply *reply =
+        s->session.is_sharded ? NULL : SEND(s, "EVAL", pawli_shard_script, "0");
+
+    return reply != NULL && reply->type == REDIS_REPLY_STRING && reply->len == 0;
+}
+
 static void report_no_recovery(struct server *s)
 {
     const char *obstacle = s->session.recovery_obstacle;
@@ -576,8 +589,8 @@ static void report_no_recovery(struct server *s)
         REPORT(s, FAIL, "recovery", obstacle, N_("%s cannot work here: no lock is granted"),
                "recovery_period");
     else
-        REPORT(s, FAIL, "recovery", N_("set recovery_period=0: the server has no replication ID"),
-               N_("%s cannot work here: no lock is granted"), "recovery_period");
+        REPORT(s, FAIL, "recovery", use_one_server, N_("%s cannot work here: no lock is granted"),
+               "recovery_period");
 }
 
 /* Scripts of clients without recovery_period read the marker of the other clients as an undeclared
@@ -654,6 +667,11 @@ static void check_recovery(struct server *s)
     }
     if (s->info_len == 0) {
         report_denied(s, "info", LOCKING);
+        return;
+    }
+    if (hides_info_from_scripts(s)) {
+        REPORT(s, FAIL, "recovery", use_one_server,
+               N_("scripts cannot read INFO, which the recovery period needs: no lock is granted"));
         return;
     }
     if (s->is_cluster && !s->session.is_sharded && is_denied(SEND(s, "CLUSTER", "NODES"))) {

@@ -125,7 +125,9 @@ const char *pawli_redis_error_hint(const char *text)
     if (starts_with(text, "ERR bad lua script"))
         return " (on Alibaba Cloud, set the parameter script_check_enable to 0)";
     if (strstr(text, "recovery_period needs") != NULL)
-        return " (if the service cannot provide that, set recovery_period=0)";
+        return " (if scripts cannot get that, use one server without shards and without "
+               "recovery_period; with recovery_period=0, a flush or a failover can give a lock two "
+               "holders)";
     /* The scripts check the type of the lock's own key before they use it. So WRONGTYPE can only be
      * about one of pawl's internal keys, such as a wait queue. */
     return starts_with(text, "WRONGTYPE")

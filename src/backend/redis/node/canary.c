@@ -17,6 +17,7 @@
 #include "backend/redis/conn/resp.h"
 #include "backend/redis/protocol/operations.h"
 #include "backend/redis/protocol/request.h"
+#include "backend/redis/protocol/script_texts.h"
 #include "util/map.h"
 
 /* Writes the name under which Redis caches the script @text. */
@@ -37,9 +38,14 @@ int pawli_canary_encode(const struct pawli_canary *canary, struct pawli_conn *co
     if (canary->step == PAWLI_CANARY_MARK)
         return pawli_command_append(&conn->out, 4,
                                     (const char *[]){ "HDEL", marker, "replid", "checked" });
+    if (canary->step == PAWLI_CANARY_PIN_ACQUIRE)
+        return pawli_command_append(
+            &conn->out, 3, (const char *[]){ "SCRIPT", "LOAD", pawli_script_acquire.text });
     (void)snprintf(text, sizeof text, "return 'pawl canary %lld %016llx'",
                    (long long)conn->config->db,
                    (unsigned long long)pawli_hash(canary->server_hash, marker, strlen(marker)));
+    if (canary->step == PAWLI_CANARY_PIN)
+        return pawli_command_append(&conn->out, 3, (const char *[]){ "SCRIPT", "LOAD", text });
     if (canary->step == PAWLI_CANARY_LOAD)
         return pawli_command_append(&conn->out, 4, (const char *[]){ "EVAL", text, "1", marker });
     format_sha(text, sha);
@@ -54,7 +60,13 @@ int pawli_canary_check(struct pawli_canary *canary, struct pawli_conn *conn,
     canary->step = PAWLI_CANARY_DONE;
     if (reply->type != REDIS_REPLY_ERROR) {
         if (step == PAWLI_CANARY_MARK)
-            canary->step = PAWLI_CANARY_LOAD;
+            canary->step = canary->can_be_evicted ? PAWLI_CANARY_PIN_ACQUIRE : PAWLI_CANARY_LOAD;
+        if (step == PAWLI_CANARY_PIN_ACQUIRE)
+            canary->step = PAWLI_CANARY_PIN;
+        return 0;
+    }
+    if (step == PAWLI_CANARY_PIN_ACQUIRE) {
+        canary->step = PAWLI_CANARY_LOAD;
         return 0;
     }
     if (pawli_redis_error_kind(reply->str) == PAWLI_ERROR_NOSCRIPT) {
