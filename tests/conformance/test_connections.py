@@ -132,7 +132,9 @@ class SlowProxy(Proxy):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("server", each(["etcd", "postgresql", "redis", "zookeeper"]), indirect=True)
+@pytest.mark.parametrize(
+    "server", each(["etcd", "postgresql", "redis", "zookeeper"]), indirect=True
+)
 def test_short_lease_does_not_fail_the_slow_replies_that_a_long_one_survives(server, actor):
     with behind_proxies(server, ReplyDelay) as (url, proxies):
         client = actor(url)
