@@ -445,6 +445,10 @@ static void check_holders(const struct pawl_lock_info *info)
         if (holder->count > SUSPICIOUS_HOLD_COUNT)
             report_add(LEVEL_WARN, "count",
                        _("the hold count is high: a code path may be missing a release"));
+        if (holder->long_hold) {
+            report_add(LEVEL_WARN, "long-hold", "%s", long_hold_text());
+            report_fix("%s", long_hold_advice(info, holder));
+        }
         if (info->kind == PAWL_KIND_PAWL) {
             if (holder->count > 0 && !holder->fixed_lease)
                 check_process(holder);

@@ -69,6 +69,10 @@ static void print_holder(const struct pawl_lock_info *info, const struct pawl_ow
     else
         print_field(_("remaining"), "%s", holder->remaining_ms < 0 ? _("no expiry") : left);
     print_field(_("state"), "%s", verdict_text(info, holder));
+    if (holder->long_hold) {
+        print_field(_("long hold"), "%s", long_hold_text());
+        print_field("", "%s", long_hold_advice(info, holder));
+    }
 }
 
 static void print_omitted(size_t total, size_t listed)

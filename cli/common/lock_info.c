@@ -166,6 +166,21 @@ const char *unconfirmed_text(const struct pawl_lock_info *info)
         info->holders[0]->host, format_duration(info->holders[0]->held_ms));
 }
 
+const char *long_hold_text(void)
+{
+    return _("held for over 3 minutes, and somebody else wants it; the default limit is 24 hours");
+}
+
+const char *long_hold_advice(const struct pawl_lock_info *info,
+                             const struct pawl_owner_info *holder)
+{
+    char words[BREAK_WORDS_SIZE];
+
+    return format_text(
+        _("set a maximum hold time for this lock, so that hung work ends by itself. If the work hangs now, run: %s"),
+        hint_command(break_words(info, holder, words), info->name));
+}
+
 const char *verdict_name(enum verdict verdict)
 {
     static const char *const names[] = {
@@ -337,6 +352,7 @@ static json_t *set_holder(json_t *object, const struct pawl_lock_info *info,
     set_int(object, "held_ms", holder->held_ms);
     set_int(object, "hard_deadline_ms", holder->hard_deadline_ms);
     (void)json_object_set_new(object, "revoked", json_boolean(holder->revoked));
+    (void)json_object_set_new(object, "long_hold", json_boolean(holder->long_hold));
     set_text(object, "state", verdict_name(holder_verdict(info, holder)));
     return object;
 }

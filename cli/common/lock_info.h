@@ -48,6 +48,10 @@ bool is_healthy_leader(const struct pawl_lock_info *info, const struct pawl_owne
 bool info_is_held_by(const struct pawl_lock_info *info, const char *owner);
 /* Returns a message that explains info->unconfirmed. */
 const char *unconfirmed_text(const struct pawl_lock_info *info);
+/* Returns a message that explains pawl_owner_info.long_hold, and the advice for @holder. */
+const char *long_hold_text(void);
+const char *long_hold_advice(const struct pawl_lock_info *info,
+                             const struct pawl_owner_info *holder);
 /* Returns the stable English name of @verdict, as used in JSON. For display, pass it to
  * i18n_translate(). */
 const char *verdict_name(enum verdict verdict);

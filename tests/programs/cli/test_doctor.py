@@ -477,6 +477,25 @@ def test_names_a_chain_only_if_the_waiter_belongs_to_the_holder(redis, actor, la
     assert named("cycle") == is_related
 
 
+def test_show_and_doctor_report_a_long_hold(redis, actor):
+    def shown():
+        return json.loads(pawl(redis, "show", "--json", "k", code=0).out)["holders"][0]["long_hold"]
+
+    token = actor(redis.url).hold("a", lease=600000).token
+    assert shown() is False
+    assert "long hold" not in pawl(redis, "show", "k", code=0).out
+    assert "long-hold" not in levels(diagnose(redis, "k"))
+    redis_format.make_long_hold(redis, "k")
+    assert shown() is True
+    [finding] = [f for f in diagnose(redis, "k") if f["id"] == "long-hold"]
+    assert finding["severity"] == "warn"
+    assert "set a maximum hold time" in finding["fix"]
+    assert f"break --token {token}" in finding["fix"]
+    text = pawl(redis, "show", "k", code=0).out
+    assert finding["message"] in text
+    assert finding["fix"] in text
+
+
 def user(redis, *changes):
     line = pawl(None, "acl", "--user", "app", "--prefix", "p:", "--operator").out
     redis(*acl_words(*shlex.split(line.replace(">PASSWORD", ">pw"))), *changes)
