@@ -61,11 +61,11 @@ static json_t *text_json(const char *text)
 
 static json_t *holder_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *h)
 {
-    return json_pack("{so so sI ss sb sI sI sI sI sI so so}", "owner", text_json(h->owner), "host",
-                     text_json(h->host), "pid", (json_int_t)h->pid, "state",
-                     verdict_name(holder_verdict(lock, h)), "revoked", h->revoked, "count",
-                     (json_int_t)h->count, "token", (json_int_t)h->token, "held_ms",
-                     (json_int_t)h->held_ms, "remaining_ms", (json_int_t)h->remaining_ms,
+    return json_pack("{so so sI ss sb sb sI sI sI sI sI so so}", "owner", text_json(h->owner),
+                     "host", text_json(h->host), "pid", (json_int_t)h->pid, "state",
+                     verdict_name(holder_verdict(lock, h)), "revoked", h->revoked, "long_hold",
+                     h->long_hold, "count", (json_int_t)h->count, "token", (json_int_t)h->token,
+                     "held_ms", (json_int_t)h->held_ms, "remaining_ms", (json_int_t)h->remaining_ms,
                      "lease_ms", (json_int_t)h->lease_ms, "break_command", command_json(lock, h),
                      "break_now_command", command_now_json(lock, h));
 }
@@ -103,6 +103,16 @@ static json_t *finding_json(const struct pawl_finding *f)
     return json_pack("{ss ss so so ss ss so}", "severity", severity_names[f->severity], "id", f->id,
                      "server", text_json(f->server), "message", text_json(f->message), "fix",
                      f->fix, "format", f->format, "args", args);
+}
+
+/* @report may be NULL. */
+static json_t *findings_json(const struct pawl_report *report)
+{
+    json_t *findings = json_array();
+
+    for (size_t i = 0; report != NULL && i < report->n_findings; i++)
+        findings = append_or_free(findings, finding_json(report->findings[i]));
+    return findings;
 }
 
 static struct totals compute_totals(const struct pawl_lock_list *list)
@@ -228,25 +238,23 @@ static void reply_locks(struct http_request *request, const struct snapshot *sna
     }
     free(matches);
     json_t *reply = json_pack(
-        "{so so so ss so sI sI sb sb sI so sI so}", "store", text_json(redacted_url), "prefix",
+        "{so so so ss so sI sI sb sb sI so so sI so}", "store", text_json(redacted_url), "prefix",
         text_json(prefix), "pattern", text_json(config->pattern), "traces",
         traces_names[snapshot->list->traces], "break_variables", command_variables_json(), "age_ms",
         (json_int_t)snapshot->age_ms, "next_scan_ms", (json_int_t)snapshot->next_ms, "truncated",
         snapshot->list->truncated, "may_miss_shards", snapshot->list->may_miss_shards,
-        "n_unreadable", (json_int_t)snapshot->list->n_unreadable, "totals",
-        totals_json(compute_totals(snapshot->list)), "matched", matched, "locks", locks);
+        "n_unreadable", (json_int_t)snapshot->list->n_unreadable, "refusals",
+        findings_json(snapshot->refusals), "totals", totals_json(compute_totals(snapshot->list)),
+        "matched", matched, "locks", locks);
     http_reply_json(request, 200, reply);
 }
 
 static void reply_doctor(struct http_request *request, const struct snapshot *snapshot)
 {
-    json_t *findings = json_array();
-
-    for (size_t i = 0; i < snapshot->report->n_findings; i++)
-        findings = append_or_free(findings, finding_json(snapshot->report->findings[i]));
     http_reply_json(request, 200,
                     json_pack("{ss sI so}", "worst", severity_names[snapshot->report->worst],
-                              "age_ms", (json_int_t)snapshot->age_ms, "findings", findings));
+                              "age_ms", (json_int_t)snapshot->age_ms, "findings",
+                              findings_json(snapshot->report)));
 }
 
 static void print_gauge(FILE *out, const char *name, double value, const char *help)
@@ -321,13 +329,18 @@ static void print_failed_checks(FILE *out)
  * would create an unlimited number of time series. */
 static void reply_metrics(struct http_request *request, const struct snapshot *snapshot)
 {
-    bool is_up = snapshot->result == PAWL_OK || snapshot->result == PAWL_ENOPERM;
+    const struct pawl_report *refusals = snapshot->refusals;
+    bool replies = snapshot->result == PAWL_OK || snapshot->result == PAWL_ENOPERM;
+    bool has_fault = refusals != NULL && refusals->worst == PAWL_SEVERITY_FAIL;
     char text[4096];
     FILE *out = fmemopen(text, sizeof text, "w");
 
     if (out == NULL)
         return;
-    print_gauge(out, "up", is_up, "1 if the store replies, even if it denies the scan.");
+    print_gauge(out, "up", replies && !has_fault,
+                "1 if the store replies, and no fault makes it refuse locks.");
+    print_gauge(out, "recovering", refusals != NULL && refusals->worst == PAWL_SEVERITY_WARN,
+                "1 if only a recovery period delays new locks.");
     print_gauge(out, "scan_denied", snapshot->result == PAWL_ENOPERM,
                 "1 if the last scan lacked a permission.");
     print_gauge(out, "scan_seconds", (double)snapshot->duration_ms / 1000, "Duration of the scan.");
@@ -345,7 +358,7 @@ static void reply_metrics(struct http_request *request, const struct snapshot *s
         print_gauge(out, "longest_hold_seconds", (double)t.longest_hold_ms / 1000, "Oldest hold.");
         print_gauge(out, "longest_wait_seconds", (double)t.longest_wait_ms / 1000, "Oldest wait.");
     }
-    if (is_up)
+    if (replies)
         print_failed_checks(out);
     if (fclose(out) == 0)
         http_reply(request, 200, "text/plain; version=0.0.4; charset=utf-8", text, strlen(text));

@@ -27,6 +27,8 @@
 #define PAUSE_STEP_MS 1000
 /* Stands in for the previous pause at the first scan, and so limits the first pause to 15 s. */
 #define ASSUMED_PAUSE_MS 7000
+/* The time between two runs of the store checks, while one fails or counts a recovery down. */
+#define RECHECK_MS 3000
 #define PROBE_NAME "pawl-dashboard"
 
 struct cache {
@@ -43,7 +45,7 @@ struct cache {
 
 static const struct settings *config;
 static struct pawl_client *client;
-static atomic_uint n_outage_edges; /* how often an outage has begun or ended */
+static atomic_uint n_changes; /* how often an outage or a refusal has begun or ended */
 
 static int64_t now_ms(void)
 {
@@ -57,6 +59,9 @@ static enum urgency urgency_of(const struct row *row)
 {
     if (row->verdict > VERDICT_FOREIGN)
         return URGENCY_PROBLEM;
+    for (size_t i = 0; i < row->lock->holders_len; i++)
+        if (row->lock->holders[i]->long_hold)
+            return URGENCY_LONG_HOLD;
     if (is_healthy_leader(row->lock, row->holder))
         return URGENCY_LEADER;
     if (row->lock->n_waiters > 0)
@@ -92,7 +97,7 @@ static void clear_snapshot(struct snapshot *snapshot)
     pawl_lock_list_free(snapshot->list);
     pawl_report_free(snapshot->report);
     free(snapshot->rows);
-    *snapshot = (struct snapshot){ 0 };
+    *snapshot = (struct snapshot){ .refusals = snapshot->refusals };
 }
 
 /* ==== The lock list ==== */
@@ -122,14 +127,20 @@ static int scan_locks(struct cache *cache)
     return 0;
 }
 
-/* Checks that the store replies, by reading one lock. A store that denies that read has replied. */
-static int probe_store(void)
+/* Checks that the store replies, by reading one lock, and then whether it refuses grants. A store
+ * that denies the read has replied. If only the second step fails, the store checks show why. */
+static int probe_store(struct snapshot *s)
 {
     struct pawl_lock_list *list = NULL;
     int rc = pawl_list(client, PROBE_NAME, 0, 0, &list);
 
     pawl_lock_list_free(list);
-    return rc == PAWL_ENOPERM ? 0 : rc;
+    pawl_report_free(s->refusals);
+    s->refusals = NULL;
+    if (rc < 0 && rc != PAWL_ENOPERM)
+        return rc;
+    (void)pawl_diagnose(client, PAWL_DIAGNOSE_REFUSALS, &s->refusals);
+    return 0;
 }
 
 /* Probes the store, and scans it if the pause has ended or the last attempt has failed.
@@ -139,7 +150,7 @@ static int probe_store(void)
  * the scan, so the pause grows only step by step. */
 static int refresh_locks(struct cache *cache)
 {
-    int rc = probe_store();
+    int rc = probe_store(&cache->snapshot);
     int64_t duration_ms;
 
     if (rc < 0 || (cache->snapshot.list != NULL && now_ms() < cache->due_ms))
@@ -157,19 +168,20 @@ static int refresh_locks(struct cache *cache)
 
 /* ==== The store checks ==== */
 
-/* Returns a number that changes with each outage. It counts new connections too, because a server
- * can restart with other settings between two probes. */
+/* Returns a number that changes with each outage or refusal. It counts new connections too, because
+ * a server can restart with other settings between two probes. */
 static uint64_t store_epoch(void)
 {
     struct pawl_stats stats = { .size = sizeof stats };
 
     (void)pawl_client_stats(client, &stats);
-    return stats.connects + n_outage_edges;
+    return stats.connects + n_changes;
 }
 
 static int refresh_report(struct cache *cache)
 {
     struct snapshot *s = &cache->snapshot;
+    int64_t interval_ms = config->check_interval_ms;
     const char *denial;
     int rc;
 
@@ -179,11 +191,16 @@ static int refresh_report(struct cache *cache)
     cache->loaded_ms = now_ms();
     rc = pawl_diagnose(client, PAWL_DIAGNOSE_READ_ONLY, &s->report);
     denial = rc == PAWL_ENOPERM ? pawl_error_detail() : NULL;
-    for (size_t i = 0; rc == PAWL_OK && i < s->report->n_findings; i++)
-        if (strcmp(s->report->findings[i]->id, "permission") == 0)
-            denial = s->report->findings[i]->message;
+    for (size_t i = 0; rc == PAWL_OK && i < s->report->n_findings; i++) {
+        const struct pawl_finding *finding = s->report->findings[i];
+
+        if (strcmp(finding->id, "permission") == 0)
+            denial = finding->message;
+        if (finding->severity == PAWL_SEVERITY_FAIL || strcmp(finding->id, "recovering") == 0)
+            interval_ms = MIN(interval_ms, RECHECK_MS);
+    }
     log_denial(cache, "run all store checks", denial);
-    cache->due_ms = now_ms() + config->check_interval_ms;
+    cache->due_ms = now_ms() + interval_ms;
     cache->epoch = store_epoch();
     return rc;
 }
@@ -195,12 +212,18 @@ static struct cache caches[] = {
     [CACHE_REPORT] = { .refresh = refresh_report, .mutex = PTHREAD_MUTEX_INITIALIZER },
 };
 
+/* Returns -1 if the store could not be probed. */
+static int64_t count_refusals(const struct snapshot *s)
+{
+    return s->refusals != NULL ? (int64_t)s->refusals->n_findings : -1;
+}
+
 /* Errors are cached too, so that many viewers do not multiply the load on a failing store. */
 static void refresh_cache(struct cache *cache)
 {
     struct snapshot *s = &cache->snapshot;
     bool had_failed = s->result < 0;
-    int64_t start_ms = now_ms();
+    int64_t start_ms = now_ms(), n_refusals = count_refusals(s);
     int rc = cache->refresh(cache);
 
     if (rc < 0) {
@@ -209,8 +232,9 @@ static void refresh_cache(struct cache *cache)
         s->duration_ms = now_ms() - start_ms;
         (void)snprintf(s->detail, sizeof s->detail, "%s", pawl_error_detail());
     }
-    if (cache == &caches[CACHE_LOCKS] && had_failed != (rc < 0))
-        n_outage_edges++;
+    if (cache == &caches[CACHE_LOCKS] &&
+        (had_failed != (rc < 0) || n_refusals != count_refusals(s)))
+        n_changes++;
     cache->next_refresh_ms = now_ms() + config->interval_ms;
 }
 
@@ -245,5 +269,6 @@ void caches_destroy(void)
 {
     clear_snapshot(&caches[CACHE_LOCKS].snapshot);
     clear_snapshot(&caches[CACHE_REPORT].snapshot);
+    pawl_report_free(caches[CACHE_LOCKS].snapshot.refusals);
     pawl_client_close(client);
 }

@@ -12,7 +12,14 @@
 
 enum cache_kind { CACHE_LOCKS, CACHE_REPORT };
 
-enum urgency { URGENCY_MIN_HOLD, URGENCY_LEADER, URGENCY_HELD, URGENCY_WAITERS, URGENCY_PROBLEM };
+enum urgency {
+    URGENCY_MIN_HOLD,
+    URGENCY_LEADER,
+    URGENCY_HELD,
+    URGENCY_WAITERS,
+    URGENCY_LONG_HOLD,
+    URGENCY_PROBLEM
+};
 
 /* One row of the lock list: a lock, and its least healthy holder, which is shown for it. */
 struct row {
@@ -31,6 +38,7 @@ struct snapshot {
     struct pawl_lock_list *list;
     struct row *rows; /* one row for each lock in `list`, the most urgent first */
     struct pawl_report *report;
+    struct pawl_report *refusals; /* why the store grants no locks; NULL if the probe has failed */
 };
 
 /* Opens the client for the store, and returns the result of pawl_client_open(). */

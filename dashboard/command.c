@@ -190,7 +190,11 @@ json_t *command_json(const struct pawl_lock_info *lock, const struct pawl_owner_
 
 json_t *command_now_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *holder)
 {
-    return holder->revoked ? command_with_flags(lock, holder, " --now") : json_string("");
+    enum verdict verdict = holder_verdict(lock, holder);
+    bool is_unrenewed = holder->revoked || verdict == VERDICT_FIXED || verdict == VERDICT_LATE ||
+                        verdict == VERDICT_DEAD;
+
+    return is_unrenewed ? command_with_flags(lock, holder, " --now") : json_string("");
 }
 
 json_t *command_variables_json(void)

@@ -14,7 +14,8 @@ void command_init(void);
  * successful login: before that, what looks like a user name may be a mistyped password. */
 json_t *command_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *holder);
 
-/* Returns the command that frees the lock from a revoked holder at once, or "" for any other. */
+/* Returns the command that frees the lock at once if nobody renews the holder's lease, or else "".
+ */
 json_t *command_now_json(const struct pawl_lock_info *lock, const struct pawl_owner_info *holder);
 
 /* Returns the names of the environment variables that the shell must set first. */

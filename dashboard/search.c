@@ -11,6 +11,7 @@
 
 #include <pawl_admin.h>
 
+#include "common/lock_info.h"
 #include "output/printable.h"
 #include "src/util/utf8.h"
 
@@ -18,19 +19,26 @@
 #define OWNER_DIGITS 32
 #define SHOWN_DIGITS 8
 #define MIN_SEARCHED_DIGITS 4
+/* The full-width forms of the ASCII characters from '!' to '~'. */
+#define FULL_WIDTH_FIRST 0xff01
+#define FULL_WIDTH_LAST 0xff5e
 
 static locale_t unicode; /* the rules of upper and lower case */
 static wchar_t prefix_form[NAME_TEXT_SIZE];
 
-/* Writes @text as the page shows it, in upper case, so that a search ignores case in any script. */
+/* Writes @text as the page shows it, in upper case, so that a search ignores case in any script.
+ * The full-width forms that a Chinese keyboard types become ASCII. */
 static const wchar_t *search_form(const char *text, wchar_t ret_form[NAME_TEXT_SIZE])
 {
     char shown[NAME_TEXT_SIZE];
     const char *next = printable_message(text, shown, sizeof shown), *end = next + strlen(next);
     wchar_t *out = ret_form;
 
-    for (uint32_t point; next < end; *out++ = (wchar_t)towupper_l(point, unicode))
+    for (uint32_t point; next < end; *out++ = (wchar_t)towupper_l(point, unicode)) {
         next += pawli_utf8_read(next, (size_t)(end - next), &point);
+        if (point >= FULL_WIDTH_FIRST && point <= FULL_WIDTH_LAST)
+            point -= FULL_WIDTH_FIRST - '!';
+    }
     *out = L'\0';
     return ret_form;
 }
@@ -107,6 +115,25 @@ void search_prepare(struct search *search, const char *query, const struct pawl_
     set_text(search, trimmed);
 }
 
+/* A shell shows the pid of pawl run itself, but a child of that process holds the lock. */
+static bool matches_run_pid(const struct search *search, const struct pawl_owner_info *owner)
+{
+    char path[48], parent[16];
+    wchar_t form[NAME_TEXT_SIZE];
+    FILE *file;
+    bool is_pawl;
+
+    if (!iswdigit((wint_t)search->text[0]) || owner_liveness(owner) != LIVENESS_ALIVE)
+        return false;
+    (void)snprintf(path, sizeof path, "/proc/%lld/stat", (long long)owner->pid);
+    file = fopen(path, "re");
+    if (file == NULL)
+        return false;
+    is_pawl = fscanf(file, "%*s (pawl) %*c %15s", parent) == 1;
+    (void)fclose(file);
+    return is_pawl && wcscmp(search_form(parent, form), search->text) == 0;
+}
+
 /* Matches the text of ownerCell() in static/dom.js. The digits of an owner are random, so a short
  * search would find them by chance. The shown ones match only from their start, and the hidden ones
  * only as a whole owner, such as one that was copied from a log. */
@@ -118,7 +145,7 @@ static bool matches_owner(const struct search *search, const struct pawl_owner_i
     char shown[NAME_TEXT_SIZE];
     wchar_t form[NAME_TEXT_SIZE];
 
-    if (wcscmp(search_form(name, form), search->text) == 0)
+    if (wcscmp(search_form(name, form), search->text) == 0 || matches_run_pid(search, owner))
         return true;
     if (has_id && len == OWNER_DIGITS)
         len = n_digits = SHOWN_DIGITS;

@@ -248,6 +248,10 @@ struct pawl_report {
  * texts are those from before its grant, no later lock was lost. A server that cannot tell has no
  * such finding, or one with PAWL_SEVERITY_SKIPPED. */
 #define PAWL_DIAGNOSE_HISTORY 4u
+/* Report only why the store refuses to grant locks now: a failed check, or a recovery period with
+ * the id "recovering". A permission that this client's user lacks is left out. The call writes
+ * nothing, and needs only a few requests to each server. */
+#define PAWL_DIAGNOSE_REFUSALS 8u
 
 /**
  * Check whether the store is configured safely for locks.

@@ -1,13 +1,14 @@
 // The dashboard page: polls the JSON API and shows the locks and the store's health.
 import { breakAdvice } from "./advice.js";
 import { $, badge, duration, el, empty, keepFocus, ownerCell, patch, startAging } from "./dom.js";
-import { showDoctor, showDoctorAge } from "./health.js";
+import { hasFailedCheck, showDoctor, showDoctorAge, showRefusals } from "./health.js";
 import { chinese, t } from "./i18n.js";
 
 const PAGE_SIZE = 25, POLL_MS = 1000;
 // The list is stale when its scan is older than STALE_MS. A request outlasts the store's own
 // timeouts, so that the reply can name the cause.
 const STALE_MS = 5000, TIMEOUT_MS = { locks: 15000, doctor: 60000 };
+const NO_FOLDER = "The lock folder does not exist";
 let offset = 0;
 let shown = null; // the reply that the list shows, with a function for its age
 let visibleSince = -Infinity; // a hidden tab sends no requests, so it cannot miss a reply
@@ -26,6 +27,12 @@ function lockName(escaped) {
   return el("bdi", ...parts.map((part, i) => i % 2 === 0 ? part : part === "\\\\" ? "\\" : el("mark", part)));
 }
 
+/** Shows the letters and punctuation of any script in an address as text, instead of as %XX. */
+const readableUrl = url => url.replace(/%[c-f][0-9a-f](?:%[89ab][0-9a-f])+/gi, encoded => {
+  const text = new URLSearchParams(`text=${encoded}`).get("text");
+  return /^(?!\p{DI})[\p{L}\p{M}\p{N}\p{P}]$/u.test(text) ? text : encoded;
+});
+
 function table(headings, rows) {
   return el("table", el("thead", el("tr", ...headings.map(text => el("th", t(text))))),
     el("tbody", ...rows.map(cells => el("tr", ...cells.map(cell => el("td", cell))))));
@@ -42,13 +49,17 @@ function modeBadge({ mode, n_holders, limit }) {
   return badge(mode, t(mode) + (mode === "semaphore" ? ` ${n_holders}/${limit}` : ""));
 }
 
+/** A long hold renews on time, so it is healthy for the store. Its work may hang all the same. */
+const stateBadge = (state, isLongHold) => isLongHold && state === "healthy" ? badge("warn", t("long hold")) : badge(state);
+
 const worstHolder = lock => lock.holders.find(h => h.state === lock.state) ?? lock.holders[0];
 
 function lockRow(lock) {
   const holder = worstHolder(lock);
   return [
     el(lock.name === selectedName() ? "code.name.selected" : "code.name", link(lockName(lock.name), { lock: lock.name })),
-    badge(lock.state), modeBadge(lock), ownerCell(holder, lock.n_holders - 1), holder.count,
+    stateBadge(lock.state, lock.holders.some(h => h.long_hold)),
+    modeBadge(lock), ownerCell(holder, lock.n_holders - 1), holder.count,
     duration(holder.held_ms), leaseCell(holder),
     lock.n_waiters ? badge("warn", lock.n_waiters) : el("small", "–"),
   ];
@@ -70,8 +81,11 @@ function showAge() {
   // The next scan of such a store can delay a reply, so only a failed request is a fault there.
   const isSilent = shown.has_failed || (silence > STALE_MS && shown.age_ms <= STALE_MS);
   $("main").classList.toggle("stale", isStale(shown));
-  $("stale").hidden = !isSilent || document.hidden || performance.now() - visibleSince <= STALE_MS;
+  $("stale").hidden = !isSilent || !$("problem").hidden || document.hidden || performance.now() - visibleSince <= STALE_MS;
   patch($("status"), isSilent ? badge("fail", t("Stale: updated %s ago", age))
+    : shown.refusals.length ? badge("fail", t("New locks are refused"))
+    : hasFailedCheck() ? badge("fail", t(isStale(shown) ? "A store check fails. Stale: updated %s ago"
+      : "A store check fails. Updated %s ago", age))
     : isStale(shown) ? badge("warn", t("Stale: updated %s ago, next scan in %s", age,
       duration(Math.max(0, shown.next_scan_ms - silence))))
     : isInDoubt(shown) ? badge("warn", t("No locks found %s ago", age))
@@ -84,7 +98,7 @@ const settingValue = value => value ? el("code", value) : t("(none)");
 /** Describes a scan that has found no lock. */
 function emptyScan(list) {
   const { store, prefix, pattern, traces } = list;
-  const where = Object.entries({ "Store": store, "Prefix": prefix, "Pattern": pattern })
+  const where = Object.entries({ "Store": readableUrl(store), "Prefix": prefix, "Pattern": pattern })
     .map(([name, value]) => el("li", t(name), " ", settingValue(value)));
   return el("div.empty",
     el("h2", t(isInDoubt(list) ? "No locks were found here."
@@ -129,7 +143,7 @@ function showDetail(name, { locks: [lock], break_variables }) {
   const header = el("header", title, link(t("Close"), { lock: "" }));
   if (!lock) return patch($("detail"), header, empty("The last scan did not find this lock."));
   const omitted = n => n > 0 ? [el("p", t("%s more are not shown.", n))] : [];
-  const holders = lock.holders.map(h => [ownerCell(h), badge(h.state), h.count,
+  const holders = lock.holders.map(h => [ownerCell(h), stateBadge(h.state, h.long_hold), h.count,
     duration(h.held_ms), el("code.token", h.token || "–"), leaseCell(h)]);
   const waiters = lock.waiters.map((w, i) =>
     [el("span", badge("more", i + 1), " ", ownerCell(w)), badge(w.mode), duration(w.waiting_ms)]);
@@ -157,13 +171,14 @@ function showProblem({ status, code, message, detail = "", store }) {
   patch($("status"), [401, 403].includes(status) ? "" : badge("fail", t("Offline")));
   if (status === 401) return patch($("problem"), el("h2", t("The token is wrong")));
   if (status === 403) return patch($("problem"), el("h2", t("Access is denied")), el("p", t(message)));
-  if (message === "The lock folder does not exist")
-    return patch($("problem"), el("h2", t(message)), el("code", store),
+  if (message === NO_FOLDER)
+    return patch($("problem"), el("h2", t(message)), el("code", readableUrl(store)),
       el("p", t("Check the address. If it is right, the first lock will create the folder.")));
   patch($("problem"),
     el("h2", t(status === 503 ? "Cannot read the store" : "Cannot reach the dashboard")),
     el("p", t(message)), errorDetail(detail),
-    el("p", t("Locks may still be held. Retrying automatically.")));
+    el("p", t(shown ? "This list is out of date, because the dashboard or the store does not reply. Retrying automatically."
+      : "Locks may still be held. Retrying automatically.")));
 }
 
 /**
@@ -226,19 +241,26 @@ async function refresh() {
     get("locks", { ...query, offset, limit: PAGE_SIZE }).then(reply => ({ ...reply, ageMs: startAging(reply.age_ms) })),
     name && get("locks", { name })]);
   if (id !== latestRefresh) return;
-  // Without a reply from the dashboard, the old list is the best that is known.
-  if (list.message && !list.status && shown) {
-    shown.has_failed = true;
-    selectLock(name, detail);
+  $("loading").hidden = true;
+  // In an outage, the old list is the best that is known. It also keeps the scroll position and the focus.
+  const isOutage = !list.status || (list.status === 503 && list.code !== "PAWL_ENOPERM" && list.message !== NO_FOLDER);
+  if (!list.message) shown = list;
+  else if (shown && isOutage) shown.has_failed = true;
+  else shown = null;
+  if (list.store || !shown) {
+    $("store").textContent = readableUrl(list.store ?? "");
+    patch($("prefix"), ...list.store ? [t("Prefix"), " ", settingValue(list.prefix)] : []);
+  }
+  $("login").hidden = ![401, 403].includes(list.status);
+  $("problem").hidden = !list.message || (shown && !list.status) || (list.status === 401 && !sessionStorage.token);
+  $("main").hidden = !shown;
+  $("stale").hidden ||= !shown;
+  showRefusals(list.refusals ?? []);
+  if (list.message) {
+    showProblem(list);
+    if (shown) selectLock(name, detail);
     return showAge();
   }
-  $("store").textContent = list.store ?? "";
-  patch($("prefix"), ...list.store ? [t("Prefix"), " ", settingValue(list.prefix)] : []);
-  $("login").hidden = ![401, 403].includes(list.status);
-  $("problem").hidden = !list.message || (list.status === 401 && !sessionStorage.token);
-  $("main").hidden = Boolean(list.message);
-  shown = list.message ? null : list;
-  if (list.message) return showProblem(list);
   if (offset > 0 && offset >= list.matched) return goTo(list.matched - PAGE_SIZE);
   keepFocus(() => showList(list));
   showAge();

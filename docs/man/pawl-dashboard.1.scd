@@ -14,10 +14,15 @@ The page shows locks, holders, wait queues and the store checks of
 *pawl-doctor*(1).
 
 The store is read only while there are requests. Once per *--interval*, the
-dashboard reads one lock to detect an outage, or retries a failure. After a scan,
+dashboard probes whether the store replies and grants locks. After a scan,
 it pauses for 20 times as long, but at most twice the previous pause plus 1 s.
 A lock that is acquired and released between two scans does not appear.
-The store checks run at *--check-interval*, and after an outage or a reconnect.
+The store checks run at *--check-interval*, after any change that the probe sees,
+and every 3 s while one of them fails.
+
+The probe writes nothing. So it misses a full disk on PostgreSQL, a quota on
+ZooKeeper, and the faults of all but one shard behind a Redis proxy. On PostgreSQL,
+only a user who may read pawl.state sees a recovery period.
 
 Without a token, a Host header other than loopback is rejected, which prevents
 DNS rebinding.
@@ -52,20 +57,21 @@ the dashboard reads, named with *--config*, may also set the options above.
 # JSON API
 
 *GET /api/locks* returns {store, prefix, pattern, traces, break_variables, age_ms,
-next_scan_ms, truncated, may_miss_shards, n_unreadable, totals, matched, locks}, in the order of
-the page. age_ms counts from the start of the scan. If no lock was found, traces says whether pawl has left any data under
+next_scan_ms, truncated, may_miss_shards, n_unreadable, refusals, totals,
+matched, locks}, in the order of the page. refusals has the findings that keep the
+store from granting locks. age_ms counts from the start of the scan. If no lock was found, traces says whether pawl has left any data under
 the prefix: found, none or unknown. truncated means
 that locks may be missing, because of *--max-keys* or, with may_miss_shards,
 because of a sharding proxy. n_unreadable counts the locks that
 are left out because their format is unknown. Each lock has name, state, mode,
 limit, n_holders, n_waiters, and its first 100 holders and waiters. Their fields
 follow struct pawl_owner_info in pawl_admin.h. A holder also has state and
-break_command, which needs the environment variables in break_variables. Once
-revoked, break_now_command adds *--now*. Names are escaped as in *pawl-ls*(1). The parameters are:
+break_command, which needs the environment variables in break_variables. If nobody
+renews its lease, break_now_command adds *--now*. Names are escaped as in *pawl-ls*(1). The parameters are:
 
 *q*
-	Part of a name, label, host or process id, or a key with its prefix. Case
-	and stray spaces are ignored. An exact name comes first.
+	Part of a name, label, host or process id, or a key with its prefix. Case,
+	full-width forms and stray spaces are ignored. An exact name comes first.
 
 *name*
 	One exact name, in its escaped form.
@@ -82,11 +88,15 @@ folder is such an error for */api/locks*.
 
 # METRICS
 
-*GET /metrics* returns these Prometheus gauges. Only the first three remain during
+*GET /metrics* returns these Prometheus gauges. Only the first four remain during
 an outage.
 
 *pawl_store_up*, *pawl_store_scan_seconds*
-	Whether the store replies, and the duration of the last scan.
+	1 unless the store is unreachable or a fault makes it refuse locks, and the
+	duration of the last scan.
+
+*pawl_store_recovering*
+	1 while only a recovery period delays new locks.
 
 *pawl_store_scan_denied*
 	1 if the scan lacked a permission. The store then counts as up, and its

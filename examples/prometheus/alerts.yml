@@ -2,9 +2,12 @@
 groups:
   - name: pawl
     rules:
-      # A store that hangs can make the scrape of the dashboard time out.
+      # A store that hangs can make the scrape of the dashboard time out. A store that replies
+      # but refuses locks is not up either. It fails a check, so the next alert reports it.
       - alert: PawlStoreUnreachable
-        expr: pawl_store_up == 0 or (up == 0 and last_over_time(pawl_store_up[1h]))
+        expr: |
+          (pawl_store_up == 0 unless on (job, instance) pawl_store_check_failed)
+            or (up == 0 and last_over_time(pawl_store_up[1h]))
         for: 2m
         labels: { severity: critical }
         annotations:

@@ -340,15 +340,18 @@ int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report
 {
     struct pawli_report *report;
     struct pawli_admin admin;
-    int rc = check_arguments(
-        client, flags, PAWL_DIAGNOSE_READ_ONLY | PAWL_DIAGNOSE_PRODUCTION | PAWL_DIAGNOSE_HISTORY,
-        ret_report);
+    int rc = check_arguments(client, flags,
+                             PAWL_DIAGNOSE_READ_ONLY | PAWL_DIAGNOSE_PRODUCTION |
+                                 PAWL_DIAGNOSE_HISTORY | PAWL_DIAGNOSE_REFUSALS,
+                             ret_report);
 
     if (rc < 0)
         return rc;
     report = calloc(1, sizeof *report);
     if (report == NULL)
         return pawli_fail(PAWL_ENOMEM, "no memory for the report");
+    if ((flags & PAWL_DIAGNOSE_REFUSALS) != 0)
+        flags = PAWL_DIAGNOSE_REFUSALS | PAWL_DIAGNOSE_READ_ONLY;
     report->flags = flags;
     report->has_login = has_login(&client->opts);
     admin = admin_begin(client);

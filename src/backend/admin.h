@@ -87,6 +87,16 @@ static inline bool pawli_report_wants_history(const struct pawli_report *report)
     return (report->flags & PAWL_DIAGNOSE_HISTORY) != 0;
 }
 
+/* If this is true, a backend must skip the checks that can fail while the store grants locks, and
+ * should skip the slow ones. pawli_report_add() drops the findings that are no refusal. */
+static inline bool pawli_report_wants_refusals(const struct pawli_report *report)
+{
+    return (report->flags & PAWL_DIAGNOSE_REFUSALS) != 0;
+}
+
+/* Removes all findings. */
+void pawli_report_clear(struct pawl_report *report);
+
 /* Adds one server's finding for PAWL_DIAGNOSE_HISTORY. @text is "" if the server cannot tell. */
 void pawli_report_history(struct pawli_report *report, const char *text);
 

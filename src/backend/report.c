@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include <pawl.h>
 #include <pawl_admin.h>
 
 #include "backend/admin.h"
@@ -28,17 +29,28 @@ static const char *copy_escaped(char buf[ARG_SIZE], const char *text)
     return buf;
 }
 
+static bool is_refusal(enum pawl_severity severity, const char *id)
+{
+    if (strcmp(id, "permission") == 0 || strcmp(id, pawl_result_name(PAWL_ENOPERM)) == 0)
+        return false;
+    return severity == PAWL_SEVERITY_FAIL || strcmp(id, "recovering") == 0;
+}
+
 void pawli_report_add(struct pawli_report *report, enum pawl_severity severity, const char *id,
                       const char *fix, const char *format, ...)
 {
     struct pawl_report *result = &report->result;
-    struct finding *f = malloc(sizeof *f + strlen(format) + sizeof f->arg_texts);
-    struct pawl_finding **grown =
-        f == NULL ? NULL : reallocarray(result->findings, result->n_findings + 1, sizeof *grown);
+    struct finding *f;
+    struct pawl_finding **grown;
     size_t n = 0;
     char *out;
     va_list ap;
 
+    if (pawli_report_wants_refusals(report) && !is_refusal(severity, id))
+        return;
+    f = malloc(sizeof *f + strlen(format) + sizeof f->arg_texts);
+    grown =
+        f == NULL ? NULL : reallocarray(result->findings, result->n_findings + 1, sizeof *grown);
     if (grown == NULL) {
         free(f);
         report->out_of_memory = true;
@@ -95,12 +107,17 @@ void pawli_report_no_login(struct pawli_report *report)
             N_("the server requires no password: anybody who reaches it can delete locks"));
 }
 
-void pawl_report_free(struct pawl_report *report)
+void pawli_report_clear(struct pawl_report *report)
 {
-    if (report == NULL)
-        return;
     for (size_t i = 0; i < report->n_findings; i++)
         free(report->findings[i]);
     free(report->findings);
+    *report = (struct pawl_report){ 0 };
+}
+
+void pawl_report_free(struct pawl_report *report)
+{
+    if (report != NULL)
+        pawli_report_clear(report);
     free(report);
 }

@@ -23,6 +23,12 @@ const char *pawli_dialer_host(const struct pawli_dialer *dialer)
     return dialer->endpoint.may_be_secret ? "***" : dialer->endpoint.host;
 }
 
+/* A client that has connected before has the right TLS setting, and needs no hint about it. */
+static const char *tls_hint(const struct pawli_dialer *dialer)
+{
+    return *dialer->has_connected ? "" : dialer->tls_hint;
+}
+
 static void set_detail(struct pawli_dialer *dialer, const char *text, const char *hint)
 {
     const struct pawli_endpoint *endpoint = &dialer->endpoint;
@@ -197,7 +203,7 @@ static int start_tls(struct pawli_dialer *dialer)
         config.server_name = config.name_for_ip;
     if (config.server_name == NULL)
         config.server_name = dialer->endpoint.host;
-    pawli_dialer_progress(dialer, "waiting for the TLS handshake", dialer->tls_hint);
+    pawli_dialer_progress(dialer, "waiting for the TLS handshake", tls_hint(dialer));
     rc = pawli_tls_start(dialer->stream, &config);
     return rc < 0 ? rc : pawli_stream_step(dialer->stream);
 }
@@ -284,7 +290,7 @@ static void on_timeout(struct pawli_timer *timer)
 
     (void)snprintf(reason, sizeof reason, "%s: %s%s", steps[dialer->state],
                    in_tls ? PAWLI_NO_REPLY : "no reply within connect_timeout",
-                   in_tls ? dialer->tls_hint : "");
+                   in_tls ? tls_hint(dialer) : "");
     if (dialer->state == PAWLI_DIAL_RESOLVING)
         lookup_failed(dialer, PAWL_ERESOLVE, reason);
     else

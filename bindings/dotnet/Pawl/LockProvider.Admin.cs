@@ -46,8 +46,12 @@ public sealed partial class LockProvider : ILockAdmin
     {
         ObjectDisposedException.ThrowIf(IsDisposed, this);
         cancellationToken.ThrowIfCancellationRequested();
-        return Task.Run(() => Diagnose(options?.Production ?? false, options?.ReadOnly ?? false)).WaitAsync(cancellationToken);
+        var flags = (options is { Production: true } ? Native.DIAGNOSE_PRODUCTION : 0) | (options is { ReadOnly: true } ? Native.DIAGNOSE_READ_ONLY : 0);
+        return Task.Run(() => Diagnose(flags)).WaitAsync(cancellationToken);
     }
+
+    /// <summary>Reports only why the store refuses to grant locks now. It writes nothing, and needs few requests.</summary>
+    internal Task<StoreReport> FindRefusalsAsync() => Task.Run(() => Diagnose(Native.DIAGNOSE_REFUSALS));
 
     private static unsafe string Redact(string url, uint flags = 0)
     {
@@ -98,9 +102,8 @@ public sealed partial class LockProvider : ILockAdmin
         return copy;
     }
 
-    private unsafe StoreReport Diagnose(bool production, bool readOnly)
+    private unsafe StoreReport Diagnose(uint flags)
     {
-        var flags = (production ? Native.DIAGNOSE_PRODUCTION : 0) | (readOnly ? Native.DIAGNOSE_READ_ONLY : 0);
         Result.Of(Native.pawl_diagnose(Client.Pointer, flags, out var report)).ThrowIfFailed();
         var findings = new StoreFinding[report->n_findings];
         for (var i = 0; i < findings.Length; i++)

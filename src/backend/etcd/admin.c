@@ -276,6 +276,10 @@ int pawli_etcd_diagnose(struct pawli_admin *admin, struct pawli_report *report)
     if (s.error < 0)
         return session_close(&s);
     check_status(&s, report);
+    /* The status has the alarms that stop writes. The test below would pass through the Raft log.
+     */
+    if (s.error == 0 && pawli_report_wants_refusals(report))
+        return session_close(&s);
     check_members(&s, report);
     check_compaction(&s, report);
     if (!s.has_token && admin->options->cert_file == NULL)

@@ -416,8 +416,9 @@ static void stream_failed(struct pawli_etcd *etcd, int error)
     const char *hint = current_dialer(etcd)->tls == NULL ? " (use etcds:// if the port has TLS)"
                                                          : " (is a client certificate required?)";
 
-    (void)snprintf(reason, sizeof reason, "%.160s%s", etcd->stream.reason,
-                   etcd->state == PAWLI_CHANNEL_HANDSHAKE ? hint : "");
+    if (etcd->state != PAWLI_CHANNEL_HANDSHAKE || *current_dialer(etcd)->has_connected)
+        hint = "";
+    (void)snprintf(reason, sizeof reason, "%.160s%s", etcd->stream.reason, hint);
     disconnect(etcd, error, reason);
 }
 

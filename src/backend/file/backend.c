@@ -730,8 +730,14 @@ static int check_room(struct admin_job *job, struct pawli_folder *folder)
 static int file_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct admin_job job = { 0 };
-    int rc = run_job(admin, &job, check_folder);
+    bool wants_refusals = pawli_report_wants_refusals(report);
+    int rc = run_job(admin, &job, wants_refusals ? check_room : check_folder);
 
+    if (wants_refusals) {
+        if (rc < 0 && rc != PAWL_ENOPERM)
+            pawli_report_add(report, PAWL_SEVERITY_FAIL, "files", NULL, "%s", admin->detail);
+        return 0;
+    }
     if (rc < 0)
         return rc;
     if (pawli_report_wants_history(report)) {

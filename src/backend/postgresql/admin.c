@@ -396,6 +396,29 @@ static void check_write_settings(const struct session *s, bool lacks_standbys,
             text_of(s, "synchronous_standbys"));
 }
 
+static void report_recovery(const struct session *s, const char *id, struct pawli_report *report)
+{
+    if (recovery_left_s(s) > 0)
+        pawli_report_add(report, PAWL_SEVERITY_WARN, id, NULL,
+                         N_("the server was promoted, and grants no locks for another %s s"),
+                         PAWLI_DECIMAL(recovery_left_s(s)));
+}
+
+/* No routine of the schema reveals a recovery period without a write. So only a user who may read
+ * pawl.state, such as the schema's owner, sees that period. */
+static int find_refusals(struct session *s, struct pawli_report *report)
+{
+    const char *params[] = { PAWLI_DECIMAL(s->recovery_period_ms) };
+    int rc = run_statement(s, pawli_pg_statistics_sql, 0, NULL);
+
+    if (rc < 0)
+        return rc;
+    check_write_settings(s, is_true(s, "lacks_standbys"), report);
+    if (is_true(s, "may_read_state") && run_statement(s, pawli_pg_recovery_sql, 1, params) == 0)
+        report_recovery(s, "recovering", report);
+    return 0;
+}
+
 static void check_commit(struct session *s, struct pawli_report *report)
 {
     int64_t start_ns = pawli_boot_ns();
@@ -411,10 +434,7 @@ static void check_commit(struct session *s, struct pawli_report *report)
     pawli_report_add(report, took_ms > SLOW_COMMIT_MS ? PAWL_SEVERITY_WARN : PAWL_SEVERITY_OK,
                      "write", N_("check the disk and the synchronous standbys"),
                      N_("a commit took %s ms"), PAWLI_DECIMAL(took_ms));
-    if (recovery_left_s(s) > 0)
-        pawli_report_add(report, PAWL_SEVERITY_WARN, "recovery", NULL,
-                         N_("the server was promoted, and grants no locks for another %s s"),
-                         PAWLI_DECIMAL(recovery_left_s(s)));
+    report_recovery(s, "recovery", report);
 }
 
 /* Reports the server's start time, which differs after a failover or a restore of its files, and
@@ -445,6 +465,8 @@ int pawli_pg_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 
     if (rc == 0 && pawli_report_wants_history(report))
         return session_close(&s, report_history(&s, report));
+    if (rc == 0 && pawli_report_wants_refusals(report))
+        return session_close(&s, find_refusals(&s, report));
     if (rc == 0)
         rc = run_statement(&s, pawli_pg_diagnose_sql, 0, NULL);
     if (rc < 0)

@@ -4,7 +4,7 @@
 
 extern const char pawli_pg_connect_sql[], pawli_pg_diagnose_sql[], pawli_pg_schema_sql[];
 extern const char pawli_pg_processes_sql[], pawli_pg_timeline_sql[];
-extern const char pawli_pg_cancel_sql[], pawli_pg_statistics_sql[];
+extern const char pawli_pg_cancel_sql[], pawli_pg_recovery_sql[], pawli_pg_statistics_sql[];
 
 /* A prefix for a statement that must see the latest commits, whatever the server's default
  * isolation level is. */

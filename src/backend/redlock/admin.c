@@ -383,12 +383,35 @@ static void report_shared_host(const struct snapshot *s, struct pawli_report *re
     }
 }
 
+/* Reports no refusal as soon as a majority of the nodes grants locks. It skips the disconnected
+ * nodes, because each of those can cost a timeout. */
+static int find_refusals(struct snapshot *s, struct pawli_report *report)
+{
+    size_t n_granting = 0;
+
+    for (size_t i = 0; i < s->n_nodes && n_granting < s->majority; i++) {
+        size_t n_before = report->result.n_findings;
+
+        if (!s->nodes[i].is_up || s->nodes[i].rejected != NULL)
+            continue;
+        (void)pawli_redis_backend.diagnose(&s->nodes[i].admin, report);
+        n_granting += report->result.n_findings == n_before;
+    }
+    if (n_granting >= s->majority)
+        pawli_report_clear(&report->result);
+    else
+        report_quorum(s, report);
+    return 0;
+}
+
 int pawli_redlock_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct snapshot s = { .job.start = copy_state, .admin = admin };
     int rc = admin->run(admin, &s.job);
     bool checked_any = false;
 
+    if (rc == 0 && pawli_report_wants_refusals(report))
+        return find_refusals(&s, report);
     for (size_t i = 0; i < s.n_nodes; i++) {
         size_t n_before = report->result.n_findings;
 

@@ -185,11 +185,18 @@ static void on_acl(int rc, struct ACL_vector *acl, struct Stat *stat, const void
 {
     const struct admin_task *diagnosis = pawli_zk_replied(rc, data);
     bool is_open = pawli_zk_acl(&diagnosis->task) == &ZOO_OPEN_ACL_UNSAFE;
+    int permitted = 0;
 
     (void)stat;
-    for (int32_t i = 0; rc == ZOK && i < acl->count; i++)
+    for (int32_t i = 0; rc == ZOK && i < acl->count; i++) {
         is_open |= acl->data[i].id.scheme != NULL && strcmp(acl->data[i].id.scheme, "world") == 0 &&
                    acl->data[i].perms != ZOO_PERM_READ;
+        permitted |= acl->data[i].perms;
+    }
+    if (rc == ZOK && (permitted & ZOO_PERM_CREATE) == 0)
+        pawli_report_add(diagnosis->report, PAWL_SEVERITY_FAIL, "write", NULL,
+                         N_("the server refuses to write: %s"),
+                         "the chroot's ACL gives nobody the permission CREATE");
     if (is_open)
         pawli_report_add(diagnosis->report, PAWL_SEVERITY_WARN, "acl",
                          N_("use a user name and password, and restrict the chroot's ACL"),

@@ -106,7 +106,7 @@ def test_second_command_frees_only_the_revoked_holder(
         pawl(redis, "acquire", "--lease=1h", "--shared", "k", code=0)
     with server(tmp_path, redis.url) as board:
         first, other = holders()
-        assert "--now" not in first["break_command"] and not first["break_now_command"]
+        assert "--now" not in first["break_command"]
         assert paste(first["break_command"], tmp_path).returncode == 0
         [revoked] = until(lambda: [holder for holder in holders() if holder["revoked"]])
         for field in ("break_command", "break_code"):  # a script that repeats one forces nothing

@@ -15,7 +15,7 @@ from dashboard_servers import Dashboard, EmbeddedDashboard, SlowScans, job, past
 from browser import chromium
 from pawl_cli import pawl
 from proxy import Proxy
-from redis_format import shift_grant_time
+from redis_format import make_long_hold, shift_grant_time
 from stores.redis import RedisServer
 
 pytestmark = pytest.mark.slow
@@ -64,6 +64,14 @@ window.fetch = async (path, options) => {
   return reply;
 };
 """
+# The requests of the API wait until the test calls releaseApi().
+HOLD_API = """{
+const send = fetch, released = new Promise(resolve => window.releaseApi = resolve);
+window.fetch = async (path, options) => {
+  if (path.startsWith("api/")) await released;
+  return send(path, options);
+};
+}"""
 # Returns the texts whose contrast is below the 4.5 of WCAG AA, and how many were measured.
 CONTRAST = """
 const canvas = new OffscreenCanvas(1, 1).getContext("2d", { willReadFrequently: true });
@@ -165,10 +173,10 @@ def revoked(url: str) -> set[int]:
 
 @in_each_language_and_on_each_server
 def test_missing_folder_is_an_error(server: type, page: Page, tmp_path: Path) -> None:
-    url = (folder := tmp_path / "locks").as_uri()
+    url = (folder := tmp_path / "订单（锁）").as_uri()
     with server(tmp_path, url) as board:
         page.open(board)
-        assert url in page.shows("#problem", "folder does not exist", "锁目录不存在")
+        assert str(folder) in page.shows("#problem", "folder does not exist", "锁目录不存在")
         assert not page.is_green() and not folder.exists()
         page.assert_is_readable()
         folder.mkdir()
@@ -177,6 +185,7 @@ def test_missing_folder_is_an_error(server: type, page: Page, tmp_path: Path) ->
         pawl(url, "run", "k", "--", "true", code=0)
         page.shows("#locks", "No locks are held", "当前没有被持有的锁")
         until(page.is_green)
+        assert page.texts("#store") == page.texts("#locks code")[:1] == [f"file://{folder}"]
 
 
 @in_each_language_and_on_each_server
@@ -264,10 +273,10 @@ def test_pasted_command_breaks_exactly_that_holder(
             page.driver.get(link)
             tokens = until(lambda old=before: (now := page.texts("#detail .token")) != old and now)
             page.shows("#detail .setup", "First export PAWL_URL", "请先导出环境变量 PAWL_URL")
-            commands = page.find("#detail .break_command code")
+            commands = page.find("#detail .break_command li:not(.now) code")
             assert len(commands) == len(tokens) and "hunter2" not in page.driver.page_source
-            for token, command in zip(tokens, commands):
-                done = paste(page.copy(command), tmp_path, PAWL_URL=url)
+            for token, command in zip(tokens, [page.copy(each) for each in commands]):
+                done = paste(command, tmp_path, PAWL_URL=url)
                 broken.add(int(token))
                 assert revoked(shop) == broken, done
     assert len(broken) == len(NAMES) + 3
@@ -334,6 +343,7 @@ def test_all_text_is_translated_and_has_contrast(
             page.shows("#title", name)
             page.assert_is_readable()
         page.shows("#detail", "writer")
+        page.shows("#status .fail", "A store check fails", "存储检查未通过")  # AOF is off
         page.assert_is_readable()
         redis.kill()
         page.shows("#problem", "Cannot read the store", "无法读取存储")
@@ -364,26 +374,87 @@ def test_list_between_rare_scans_is_stale_by_its_own_age(
 
 @on_each_server
 @pytest.mark.parametrize("page", ["en"], indirect=True)
-def test_revoked_lease_says_how_long_it_blocks_and_offers_now(
+def test_lease_that_nobody_renews_says_how_long_it_blocks_and_offers_now(
     server: type, page: Page, redis: RedisServer, tmp_path: Path
 ) -> None:
-    def run_command() -> None:
-        command = page.copy(page.find("#detail .break_command code")[0])
-        assert paste(command, tmp_path).returncode == 0
+    def commands() -> list[Any]:
+        return page.find("#detail .break_command code")
 
     pawl(redis, "acquire", "--lease=1h", "lock:1", code=0)
     with server(tmp_path, redis.url) as board, job(redis.url, "lock:1", "next") as waiter:
         page.open(board)
         until(lambda: page.find("#locks a"))[0].click()
-        page.shows("#detail .effect", "or for up to 5")
-        run_command()
+        page.shows("#detail .effect", "blocked for another 5")
+        now, revoke = map(page.copy, commands())
+        assert "--now" in now and paste(revoke, tmp_path).returncode == 0
         advice = page.shows("#detail .break_command", "already revoked")
         assert re.search(r"5\dm", advice) and "fencing" in advice
+        assert [page.copy(command) for command in commands()] == [now]
         if server is EmbeddedDashboard:
             assert ", Immediately = true" in page.texts("#detail .break_code code")[0]
         page.assert_is_readable()
-        run_command()
+        assert paste(now, tmp_path).returncode == 0
         assert waiter.stdout.readline() == b"\n"
+        page.shows("#detail .effect", "This revokes the holder")  # the waiter renews its lease
+        assert not page.find("#detail .now")
+
+
+@in_each_language_and_on_each_server
+def test_long_hold_comes_first_with_advice(
+    server: type, page: Page, redis: RedisServer, tmp_path: Path
+) -> None:
+    acquire(redis.url, "lock:older")
+    shift_grant_time(redis, "lock:older", -400000)
+    with server(tmp_path, redis.url) as board, job(redis.url, "lock:hung", "export") as holder:
+        holder.stdout.readline()
+        make_long_hold(redis, "lock:hung")
+        page.open(board)
+        page.shows("#locks .warn", "long hold", "长时间持有")
+        assert page.texts("#locks a") == ["lock:hung", "lock:older"]
+        page.find("#locks a")[0].click()
+        page.shows("#detail .long-hold", "Set a maximum hold time", "设置最长持有时间")
+        page.assert_is_readable()
+
+
+@in_each_language_and_on_each_server
+def test_refusal_and_outage_stay_in_view_and_move_nothing(
+    server: type, page: Page, redis: RedisServer, tmp_path: Path
+) -> None:
+    def top_of(selector: str) -> float:
+        return float(
+            page.run("return arguments[0].getBoundingClientRect().top", *page.find(selector))
+        )
+
+    def assert_shows_in_place(banner: str, english: str, chinese: str) -> None:
+        page.shows(banner, english, chinese)
+        assert 0 <= top_of(banner) < 100 and not page.is_green()
+        assert page.focus() == "lock:15" and abs(top_of(":focus") - position) < 2
+
+    for number in range(25):
+        acquire(redis.url, f"lock:{number:02}")
+    with server(tmp_path, redis.url) as board, Proxy(board.port) as network:
+        page.driver.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": HOLD_API})
+        page.open(board, network.port)
+        page.shows("#loading", "Loading", "正在加载")
+        page.run("releaseApi()")
+        until(lambda: page.is_green() and page.find("#doctor .finding"))
+        assert not page.texts("#loading")
+        page.run("arguments[0].focus()", page.driver.find_element("link text", "lock:15"))
+        position = top_of(":focus")
+        assert page.run("return scrollY") > 300
+
+        redis("CONFIG", "SET", "maxmemory", 1)
+        assert_shows_in_place("#refusal", "refuses to write: OOM", "存储拒绝新的加锁请求")
+        page.shows("#status", "New locks are refused", "无法加锁")
+        page.assert_is_readable()
+        redis("CONFIG", "SET", "maxmemory", 0)
+        until(lambda: page.is_green() and not page.texts("#refusal"))
+
+        redis("SAVE")
+        redis.kill()
+        assert_shows_in_place("#problem", "out of date", "已过时")
+        network.close()
+        assert_shows_in_place("#stale", "out of date", "已过时")
 
 
 @on_each_server

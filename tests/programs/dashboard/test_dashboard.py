@@ -56,7 +56,7 @@ def test_json_names_are_those_of_the_command(redis, tmp_path):
         [lock] = until(lambda: board.api("locks")["locks"])
         shown = json.loads(pawl(redis, "show", "--json", "job").out)
         assert lock.keys() <= shown.keys()
-        assert lock["holders"][0].keys() - shown["holders"][0].keys() == {
+        assert lock["holders"][0].keys() - {*shown["holders"][0], "long_hold"} == {
             "break_command",
             "break_now_command",
         }
@@ -132,6 +132,8 @@ def test_stuck_holders_come_first_with_the_verdicts_of_ls(redis, tmp_path):
         assert {lock["name"]: lock["state"] for lock in listed} == dict(wanted)
         page = board.api("locks")
         assert page["totals"]["longest_hold_name"] == "frozen"
+        offers_now = [bool(lock["holders"][0]["break_now_command"]) for lock in page["locks"]]
+        assert offers_now == [True, True, False, False]
         command = shlex.split(page["locks"][0]["holders"][0]["break_command"])
         pawl(None, *command[1:], "--yes", code=0)
         until(lambda: ("killed's", "revoked") in states(board.api("locks")["locks"]))
@@ -461,7 +463,7 @@ def test_page(redis, tmp_path, server):
         assert "AOF is disabled" not in find("#doctor").text
         redis.kill()
         shows("#problem", "无法读取存储")
-        assert not find("#locks").is_displayed()
+        assert "stale" in find("#main").get_attribute("class")
         redis.start()
         shows("#locks", "未发现锁")
 

@@ -93,6 +93,11 @@ def test_hung_store_is_an_outage_and_only_that_reruns_the_checks(
         problem = json.loads(await_status(board, 503))
         assert (problem["code"], problem["prefix"]) == ("PAWL_ECONNECT", "shop:")
         assert "executed" not in str(problem)
+        if store.url.startswith("redis"):  # wait for the failure of a new connection
+            detail = until(
+                lambda: "connected, but" in (text := board.get("/api/locks")[1]) and text
+            )
+            assert "TLS" not in detail
         store.members[0].resume()
         await_status(board, 200)
         until(lambda: board.api("doctor")["age_ms"] < (time.monotonic() - paused_at) * 1000, SOON_S)

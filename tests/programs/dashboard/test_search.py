@@ -20,7 +20,7 @@ def test_search_matches_names_labels_and_process_ids(
         return [lock["name"] for lock in board.api(f"locks?{urlencode({'q': text})}")["locks"]]
 
     shop = f"{redis.url}?prefix=shop:"
-    for name in ("order:x1", "order:x", "订单", "shop:old", "padded "):  # the oldest comes first
+    for name in ("order:x1", "order:x", "订单:7", "shop:old", "padded "):  # the oldest comes first
         pawl(shop, "acquire", "--lease=10m", name, code=0)
     with (
         job(shop, "report", "Export order:x") as holder,
@@ -32,13 +32,15 @@ def test_search_matches_names_labels_and_process_ids(
             for text in ("order:x", "ORDER:X", " order:x\t", "shop:order:x", "Shop:order:x\u00a0"):
                 assert search(text)[:2] == ["order:x", "order:x1"], text
             assert search("order:x") == ["order:x", "order:x1", "report"]
-            assert search("\u3000shop:订单\u3000") == search("单") == ["订单"]
+            assert search("\u3000shop:订单:7\u3000") == search("单") == ["订单:7"]
+            assert search("订单：7") == search("ｓｈｏｐ：订单：７") == ["订单:7"]
             assert search("shop:old") == search("shop:shop:old") == ["shop:old"]
             assert search("padded ") == search("padded") == ["padded "]
             assert len(search("\u3000 ")) == 6
             assert search("export") == search("rebuild") == ["report"]
             [shown] = json.loads(pawl(shop, "show", "--json", "report").out)["holders"]
             assert "report" in search(str(shown["pid"]))
+            assert shown["pid"] != holder.pid and "report" in search(str(holder.pid))
             assert search(f"{shown['host']} · {shown['pid']}") == ["report"]
             assert search(shown["owner"]) == ["report"]
             assert search(shown["owner"][:8]) == []  # the page shows the label instead

@@ -29,7 +29,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
 
     private string? loggedDenial;
 
-    private enum Urgency { MinHold, Leader, Held, Waiters, Problem }
+    private enum Urgency { MinHold, Leader, Held, Waiters, LongHold, Problem }
 
     public static Task SendProblemAsync(HttpContext http, int status, string message) =>
         SendAsync(http, status, new() { ["status"] = status, ["message"] = message });
@@ -116,6 +116,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
             ["truncated"] = all.IsTruncated,
             ["may_miss_shards"] = all.MayMissShards,
             ["n_unreadable"] = all.UnreadableCount,
+            ["refusals"] = new JsonArray([.. (cache.Refusals ?? []).Select(FindingJson)]),
             ["totals"] = TotalsJson(all),
             ["matched"] = matches.Count,
             ["locks"] = new JsonArray([.. matches.Skip(offset).Take(limit).Select(LockJson)]),
@@ -129,6 +130,7 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
     private static Urgency UrgencyOf(LockInfo info, LockHolder worst) => worst.State switch
     {
         _ when Rank(worst.State) > Rank(LockHolderState.Foreign) => Urgency.Problem,
+        _ when info.Holders.Any(holder => holder.IsLongHold) => Urgency.LongHold,
         _ when IsHealthyLeader(worst) => Urgency.Leader,
         _ when info.WaiterCount > 0 => Urgency.Waiters,
         LockHolderState.MinHold => Urgency.MinHold,
@@ -137,6 +139,8 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
 
     private static bool IsHealthyLeader(LockHolder holder) =>
         holder is { State: LockHolderState.Healthy, HasMaxHold: false } && holder.Owner.Split(':', 2) is [_, LeaderElection.Label];
+
+    private static bool IsUnrenewed(LockHolder holder) => holder is { IsRevoked: true } or { State: LockHolderState.FixedLease or LockHolderState.Late };
 
     private static bool HasEnded(LockHolder holder) => holder.State == LockHolderState.MinHold;
 
@@ -175,16 +179,17 @@ internal sealed class DashboardApi(ILockAdmin admin, string pattern, TimeProvide
         ["pid"] = holder.ProcessId,
         ["state"] = ToKebabCase(holder.State),
         ["revoked"] = holder.IsRevoked,
+        ["long_hold"] = holder.IsLongHold,
         ["count"] = holder.HoldCount,
         ["token"] = holder.FencingToken,
         ["held_ms"] = Ms(holder.HeldFor),
         ["remaining_ms"] = Ms(holder.Remaining),
         ["lease_ms"] = Ms(holder.Lease ?? TimeSpan.Zero),
         ["break_command"] = command.ToShell(info, holder, immediately: false),
-        ["break_now_command"] = holder.IsRevoked ? command.ToShell(info, holder, immediately: true) : "",
+        ["break_now_command"] = IsUnrenewed(holder) ? command.ToShell(info, holder, immediately: true) : "",
         // The pawl command may not be installed beside the application, so the page shows C# code too.
         ["break_code"] = BreakCommand.ToCode(info, holder, immediately: false),
-        ["break_now_code"] = holder.IsRevoked ? BreakCommand.ToCode(info, holder, immediately: true) : "",
+        ["break_now_code"] = IsUnrenewed(holder) ? BreakCommand.ToCode(info, holder, immediately: true) : "",
     };
 
     private static JsonObject WaiterJson(LockWaiter waiter) => new()

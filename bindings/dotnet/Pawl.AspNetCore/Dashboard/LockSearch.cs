@@ -1,3 +1,4 @@
+using System.Net;
 using System.Text;
 using System.Text.RegularExpressions;
 
@@ -37,14 +38,21 @@ internal sealed partial class LockSearch
     {
         var match = text.Length == 0 ? Match.Name : MatchName(AsShown(info.NameBytes));
         if (match == Match.None) // the API and pawl ls double each backslash
-            match = MatchName(Printable.EscapeName(info.NameBytes));
+            match = MatchName(ToHalfWidth(Printable.EscapeName(info.NameBytes)));
         if (match != Match.None)
             return match;
         return info.Holders.Any(holder => MatchesOwner(holder.Owner, holder.Host, holder.ProcessId))
             || info.Waiters.Any(waiter => MatchesOwner(waiter.Owner, waiter.Host, waiter.ProcessId)) ? Match.Owner : Match.None;
     }
 
-    private static string AsShown(byte[] bytes) => Printable.EscapeName(bytes, doubleBackslashes: false);
+    private static string AsShown(byte[] bytes) => ToHalfWidth(Printable.EscapeName(bytes, doubleBackslashes: false));
+
+    private static string AsShown(string text) => ToHalfWidth(Printable.Escape(text));
+
+    /// <summary>Replaces the full-width forms that a Chinese keyboard types by ASCII.</summary>
+    private static string ToHalfWidth(string text) => text.AsSpan().ContainsAnyInRange('！', '～')
+        ? string.Concat(text.Select(each => each is >= '！' and <= '～' ? (char)(each - '！' + '!') : each))
+        : text;
 
     private Match MatchName(string name) =>
         name.Equals(text, IgnoreCase) || name.Equals(withoutPrefix, IgnoreCase) ? Match.ExactName
@@ -59,9 +67,23 @@ internal sealed partial class LockSearch
     private bool MatchesOwner(string owner, string host, long processId)
     {
         var place = host.Length == 0 ? "" : $" {host} · {processId}";
-        return Printable.Escape(owner).Equals(text, IgnoreCase)
-            || Printable.Escape(Digits().Replace(owner, "") + place).Contains(text, IgnoreCase)
-            || (text.Length >= MinSearchedDigits && Printable.Escape(HiddenDigits().Replace(owner, "") + place).StartsWith(text, IgnoreCase));
+        return AsShown(owner).Equals(text, IgnoreCase) || MatchesRunProcess(host, processId)
+            || AsShown(Digits().Replace(owner, "") + place).Contains(text, IgnoreCase)
+            || (text.Length >= MinSearchedDigits && AsShown(HiddenDigits().Replace(owner, "") + place).StartsWith(text, IgnoreCase));
+    }
+
+    /// <summary>A shell shows the pid of pawl run itself, but a child of that process holds the lock.</summary>
+    private bool MatchesRunProcess(string host, long processId)
+    {
+        try
+        {
+            return OperatingSystem.IsLinux() && text.All(char.IsAsciiDigit) && host == Dns.GetHostName()
+                && File.ReadAllText($"/proc/{processId}/stat").Split(' ') is [_, "(pawl)", _, var parent, ..] && parent == text;
+        }
+        catch (Exception error) when (error is IOException or UnauthorizedAccessException)
+        {
+            return false; // the process has exited, or is hidden
+        }
     }
 
     // The page shows an owner's label, or else the first 8 of its 32 digits.

@@ -9,6 +9,8 @@ internal sealed class StoreCache
     private const int MaxKeys = 1_000_000;
     private const string ProbeName = "pawl-dashboard";
     private static readonly TimeSpan PauseStep = TimeSpan.FromSeconds(1), CheckInterval = TimeSpan.FromMinutes(1);
+    // The time between two runs of the store checks, while one fails or counts a recovery down.
+    private static readonly TimeSpan RecheckInterval = TimeSpan.FromSeconds(3);
 
     private readonly ILockAdmin admin;
     private readonly string pattern;
@@ -17,7 +19,7 @@ internal sealed class StoreCache
     private readonly SharedScan<Snapshot<StoreReport>> report;
 
     private TimeSpan pause = TimeSpan.FromSeconds(7); // this initial value limits the first pause to 15 s
-    private long outageEdges; // how often an outage has begun or ended
+    private long changes; // how often an outage or a refusal has begun or ended
     private bool isDown;
     private long epochOfReport;
 
@@ -28,10 +30,13 @@ internal sealed class StoreCache
     }
 
     /// <summary>
-    /// A number that changes with each outage. It counts new connections too, because a server can restart with other
-    /// settings between two probes.
+    /// A number that changes with each outage or refusal. It counts new connections too, because a server can restart
+    /// with other settings between two probes.
     /// </summary>
-    private long Epoch => Interlocked.Read(ref outageEdges) + ((admin as LockProvider)?.ConnectCount ?? 0);
+    private long Epoch => Interlocked.Read(ref changes) + ((admin as LockProvider)?.ConnectCount ?? 0);
+
+    /// <summary>Why the store granted no locks at the last probe, or null if it could not tell.</summary>
+    public IReadOnlyList<StoreFinding>? Refusals { get; private set; }
 
     public Task<Snapshot<LockList>> GetLocksAsync() => locks.GetAsync();
 
@@ -42,14 +47,15 @@ internal sealed class StoreCache
     private async Task<Snapshot<LockList>> TrackOutagesAsync(Snapshot<LockList>? previous)
     {
         Snapshot<LockList>? current = null;
+        var refusalCount = Refusals?.Count;
         try
         {
             return current = await RefreshLocksAsync(previous);
         }
         finally
         {
-            if (isDown != (current is null))
-                Interlocked.Increment(ref outageEdges);
+            if (isDown != (current is null) || refusalCount != Refusals?.Count)
+                Interlocked.Increment(ref changes);
             isDown = current is null;
         }
     }
@@ -70,6 +76,14 @@ internal sealed class StoreCache
         {
             // A store that denies the probe has replied.
         }
+        try
+        {
+            Refusals = admin is LockProvider provider ? (await provider.FindRefusalsAsync()).Findings : null;
+        }
+        catch (PawlException)
+        {
+            Refusals = null; // the store checks show this error
+        }
         if (previous is { IsDue: false })
             return previous;
         var started = clock.GetTimestamp();
@@ -86,7 +100,8 @@ internal sealed class StoreCache
         var started = clock.GetTimestamp();
         var result = await admin.DiagnoseAsync(new() { ReadOnly = true });
         epochOfReport = Epoch;
-        return new(result, started, clock.GetElapsedTime(started) + CheckInterval, clock);
+        var hasTrouble = result.Findings.Any(finding => finding is { Severity: FindingSeverity.Failure } or { Id: "recovering" });
+        return new(result, started, clock.GetElapsedTime(started) + (hasTrouble ? RecheckInterval : CheckInterval), clock);
     }
 }
 

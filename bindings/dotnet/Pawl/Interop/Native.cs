@@ -31,6 +31,7 @@ internal static unsafe partial class Native
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
     public const uint EAGER = 2, NO_RENEW = 1, SHORT_HOLD = 2, FORCE_NOW = 1, LIST_TRACES = 2, REDACT_REMOVE = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
+    public const uint DIAGNOSE_REFUSALS = 8;
     public const long FOREVER = -1, NO_WAIT = -2, NO_GRACE = -2;
     public const long LEASE_MIN_MS = 100, LEASE_MAX_MS = 3600000, WAIT_MAX_MS = 604800000, MAX_HOLD_MAX_MS = 2592000000;
 

@@ -1,5 +1,5 @@
--- Reads the statistics on standbys, old snapshots and table bloat for `pawl doctor`. If the server
--- refuses this query, those checks are skipped.
+-- Reads the statistics on standbys, old snapshots and table bloat for `pawl doctor`, and what
+-- makes the server refuse grants. If the server refuses this query, those checks are skipped.
 SET LOCAL search_path = pg_catalog, pg_temp;
 -- synchronous_standby_names is "NAME, ..." or "[FIRST | ANY] COUNT (NAME, ...)". It is compared with
 -- the standbys' names, because their sync_state is hidden from ordinary users.
@@ -13,6 +13,10 @@ WITH synchronous AS (
     FROM synchronous, regexp_matches(names, '"((?:[^"]|"")*)"|([^[:space:],]+)', 'g') parts
 )
 SELECT
+    current_setting('transaction_read_only')::boolean AND NOT pg_is_in_recovery() AS is_read_only,
+    current_setting('synchronous_standby_names') AS synchronous_standbys,
+    (SELECT has_table_privilege(oid, 'SELECT') FROM pg_class
+     WHERE relname = 'state' AND relnamespace = to_regnamespace('pawl')) AS may_read_state,
     (SELECT count(*) FROM pg_stat_replication) AS n_standbys,
     (SELECT n_required FROM synchronous) >
         (SELECT count(*) FROM pg_stat_replication

@@ -604,18 +604,27 @@ static void check_undeclared_keys(struct server *s)
             N_("other clients have a recovery_period, but this client has not adopted it, and can acquire the locks that they are restoring"));
 }
 
-/* Reports what the default settings protect, and a recovery period that is running. */
-static void check_short_wait(struct server *s)
+/* Warns if the recovery marker of the default settings shows a recovery period that is running. */
+static void check_default_marker(struct server *s)
 {
     long long now_ms = parse_number(pawli_reply_at(SEND(s, "TIME"), 0)->str) * 1000;
     const redisReply *marker =
         SEND(s, "HMGET", s->session.store->recovery.default_marker, "start", "wait");
     long long wait_ms = parse_number(pawli_reply_at(marker, 1)->str);
 
-    char run_id[PAWLI_RUN_ID_SIZE];
-
     if (wait_ms > 0)
         wait_ms += strtoll(pawli_reply_at(marker, 0)->str, NULL, 10) / 1000 - now_ms;
+    if (wait_ms >= 1000)
+        REPORT(s, WARN, "recovering", NULL,
+               N_("the server has lost held locks: it grants no locks for about %s s"),
+               PAWLI_DECIMAL(wait_ms / 1000));
+}
+
+/* Reports what the default settings protect, and a recovery period that is running. */
+static void check_short_wait(struct server *s)
+{
+    char run_id[PAWLI_RUN_ID_SIZE];
+
     /* What counts is the INFO that scripts get. Some services refuse it only to them. */
     pawli_shard_run_id(
         SEND(s, "EVAL", pawli_shard_script, "1", s->session.store->recovery.default_marker),
@@ -634,10 +643,7 @@ static void check_short_wait(struct server *s)
             s->info_len == 0 ? N_("pawl acl prints the required ACL rule") : NULL,
             N_("without a run id from INFO, locks stay exclusive after a flush, and from Redis 7 after a restart, but pawl can miss a failover"));
     check_undeclared_keys(s);
-    if (wait_ms >= 1000)
-        REPORT(s, WARN, "recovering", NULL,
-               N_("the server has lost held locks: it grants no locks for about %s s"),
-               PAWLI_DECIMAL(wait_ms / 1000));
+    check_default_marker(s);
 }
 
 static void check_recovery(struct server *s)
@@ -1008,6 +1014,28 @@ static void check_server(struct server *s)
         check_other_shards(s, &walk);
 }
 
+/* Runs only the checks that show whether the server grants locks now. Behind a proxy, they reach
+ * only one shard. */
+static void check_refusals(struct server *s)
+{
+    (void)snprintf(s->report->server, sizeof s->report->server, "%s", s->session.address);
+    load_info(s, SEND(s, "INFO"));
+    if (s->session.error == 0)
+        check_writes(s);
+    if (s->session.error == 0 && s->session.replica_acks > 0)
+        check_replica_acks(s);
+    if (s->session.error == 0 && s->session.tenure.epoch >= 0) /* the sentinels' majority */
+        check_topology(s);
+    if (s->session.error != 0)
+        return;
+    if (s->session.has_short_wait)
+        check_default_marker(s);
+    else if (s->session.recovery_period_ms > 0 && !can_use_recovery(s))
+        report_no_recovery(s);
+    else if (s->session.recovery_period_ms > 0 && s->info_len > 0)
+        check_recovery_marker(s);
+}
+
 /* Reports the loaded INFO as a history. A restart changes the run id, and a failover the
  * replication ID. The counters show what can remove keys from a running server, as DEBUG RELOAD
  * does. */
@@ -1056,10 +1084,13 @@ int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 
         if (pawli_report_wants_history(report))
             report_histories(&s);
+        else if (pawli_report_wants_refusals(report))
+            check_refusals(&s);
         else
             check_server(&s);
-        checked_any |= report->result.n_findings > n_before;
         error = s.session.error;
+        checked_any |= report->result.n_findings > n_before ||
+                       (error == 0 && pawli_report_wants_refusals(report));
         if (error != 0)
             REPORT(&s, FAIL, pawl_result_name(error), NULL, N_("cannot check the server: %s"),
                    admin->detail);

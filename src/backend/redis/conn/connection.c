@@ -102,9 +102,10 @@ struct pawli_outage pawli_conn_outage(const struct pawli_conn *conn)
                                   .detail = conn->detail };
 }
 
+/* Suggests TLS only to a client that has never connected without it. */
 static const char *tls_hint(const struct pawli_conn *conn)
 {
-    if (conn->received_data || conn->config->use_tls ||
+    if (conn->received_data || conn->config->has_connected || conn->config->use_tls ||
         pawli_endpoint_is_unix(&conn->dialer.endpoint))
         return "";
     return " (if the port expects TLS, use rediss:// or ssl=true)";
