@@ -89,8 +89,9 @@ static void print_consequences(const struct break_command *b, const struct pawl_
      * the lock sets the TTL again, so such a lock ends after one lease. */
     int64_t left_ms = holder->remaining_ms < 0 ? holder->lease_ms : holder->remaining_ms;
     const char *interval = format_duration(holder->lease_ms / 3);
+    enum verdict verdict = holder_verdict(&b->info, holder);
 
-    if (holder_verdict(&b->info, holder) == VERDICT_EVICTED) {
+    if (verdict == VERDICT_EVICTED) {
         (void)fprintf(stderr, "'%s': %s\n", b->display_name, verdict_text(&b->info, holder));
         if (b->now)
             (void)fputs(_("DANGER: its holders may still be working.\n"), stderr);
@@ -98,9 +99,16 @@ static void print_consequences(const struct break_command *b, const struct pawl_
     }
     (void)fprintf(stderr, _("'%s' is held by %s: %s\n"), b->display_name, holder->owner,
                   verdict_text(&b->info, holder));
-    if (holder_verdict(&b->info, holder) == VERDICT_MIN_HOLD || holder->in_transaction)
+    if (verdict == VERDICT_MIN_HOLD || holder->in_transaction)
         return;
-    if (!b->now)
+    if (verdict == VERDICT_DEAD || verdict == VERDICT_FIXED)
+        (void)fprintf(
+            stderr,
+            b->now
+                ? _("DANGER: nobody is notified, so any work under this lock may continue for %s. Only fencing protects the resource.\n")
+                : _("Nobody renews this lock, so nobody is notified, and it stays for %s. If its work has ended, add --now.\n"),
+            format_duration(left_ms));
+    else if (!b->now)
         (void)fprintf(
             stderr,
             _("Its renewals will be refused. The holder is notified within about %s, and the lock is free within %s.\n"),

@@ -459,6 +459,13 @@ def test_break_now_fails_during_a_recovery_period_and_says_until_when(redis: Red
     assert redis_format.is_revoked(redis, "k")
 
 
+def test_break_promises_no_notification_for_a_lock_that_nobody_renews(redis: Redis) -> None:
+    pawl(redis, "acquire", "--lease", "1h", "k", code=0)
+    revoked = pawl(redis, "break", "--yes", "k", code=0).err
+    assert "nobody is notified" in revoked and "add --now" in revoked
+    assert "The holder is notified" not in revoked
+
+
 def test_break_revokes_the_inspected_grant_and_audits(redis, top):
     audit = os.path.join(top, "audit")
     assert pawl(redis, "break", "--yes", "k").code == 1
