@@ -31,6 +31,7 @@
 #include "net/guard.h"
 #include "net/hosts.h"
 #include "net/loop.h"
+#include "net/probe.h"
 #include "platform/libc.h"
 #include "platform/platform.h"
 #include "platform/trust_store.h"
@@ -69,6 +70,7 @@ static void close_socket(struct pawli_pg_connection *c)
     c->state = PAWLI_PG_DOWN;
     pawli_loop_unwatch(&c->watch);
     pawli_loop_timer_clear(c->env->loop, &c->timer);
+    pawli_probe_stop(&c->probe);
     PQclear(c->rows);
     c->rows = NULL;
     PQclear(c->check);
@@ -168,13 +170,26 @@ static void send_query(struct pawli_pg_connection *c, enum pawli_pg_state state,
         connection_failed(c);
 }
 
+static void time_out_now(void *arg)
+{
+    struct pawli_pg_connection *c = arg;
+
+    pawli_loop_timer_set(c->env->loop, &c->timer, 0);
+}
+
 void pawli_pg_connection_send(struct pawli_pg_connection *c, const char *sql, int n_params,
                               const char *const *params)
 {
-    int64_t timeout_ms = pawli_silence_limit_ms(c->env);
+    /* An SSLRequest, to which a server or a pooler replies before any login. */
+    static const struct pawli_probe_protocol greeting = { "\0\0\0\x08\x04\xd2\x16\x2f", 8, NULL,
+                                                          time_out_now };
+    int64_t timeout_ms = c->env->options->command_timeout_ms;
+    int64_t limit_ms = pawli_silence_limit_ms(c->env);
 
     if (sql == pawli_pg_schema_sql)
         timeout_ms = MAX(timeout_ms, c->env->options->connect_timeout_ms);
+    else if (limit_ms < timeout_ms && c->probe == NULL)
+        c->probe = pawli_probe_schedule(current_dialer(c), pawli_after_ns(limit_ms), &greeting, c);
     send_query(c, PAWLI_PG_BUSY, timeout_ms, sql, n_params, params);
 }
 
@@ -382,6 +397,7 @@ static void finish_query(struct pawli_pg_connection *c)
 
     c->rows = NULL;
     pawli_loop_timer_clear(c->env->loop, &c->timer);
+    pawli_probe_stop(&c->probe);
     if (c->state == PAWLI_PG_BUSY) {
         finish_caller_query(c, error, rows, reason);
         return;

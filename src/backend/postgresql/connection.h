@@ -97,7 +97,8 @@ struct pawli_pg_connection {
     PGconn *conn;
     struct pawli_watch watch;
     struct pawli_timer timer;
-    PGresult *rows;      /* the first error of the running query, or else its last result */
+    struct pawli_probe *probe; /* or NULL */
+    PGresult *rows;            /* the first error of the running query, or else its last result */
     bool is_unconfirmed; /* the query has committed, but no synchronous standby confirmed it */
 };
 
