@@ -41,8 +41,10 @@ internal sealed class RequestCancellation : IHttpRequestLifetimeFeature
     /// </summary>
     public void Abort()
     {
-        if (!locks.HasUnreportedLoss)
-            server.Abort();
+        if (locks.HasUnreportedLoss)
+            return;
+        ObserveDisconnect(); // the application itself wants its work canceled
+        server.Abort();
     }
 
     public void ObserveDisconnect()
