@@ -214,6 +214,16 @@ def test_code_that_cannot_take_turns_with_a_generator_reenters_its_lock(client):
         assert list(sell(client)) == [None]
 
 
+@pytest.fixture
+def locked_client(client):
+    with client.lock("k"):
+        yield client
+
+
+def test_generator_reenters_the_lock_of_a_fixture(locked_client):
+    assert list(sell(locked_client)) == [None]
+
+
 # ---- Deep re-entry ----
 
 
