@@ -602,7 +602,8 @@ enum pawl_event {
     PAWL_EVENT_RECOVERED, /* A renewal succeeded after AT_RISK. The result is PAWL_OK. */
     PAWL_EVENT_EXPIRING,  /* The maximum hold time is reached. The result is PAWL_EXPIRING. */
     PAWL_EVENT_LOST,      /* The lock is lost. The result is a PAWL_ELOST_* value. */
-    /* A lock with the default maximum hold time has been held for 180 s. The result is PAWL_OK. */
+    /* A lock with the default maximum hold time has been held for 180 s. The result is PAWL_OK. A
+     * re-entry also gets it if it outlives the owner's first handle after that time. */
     PAWL_EVENT_LONG_HOLD
 };
 

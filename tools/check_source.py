@@ -39,7 +39,7 @@ BUILT_ON = {
 # there can be no cycle.
 PYTHON_LAYERS = [
     {"_native"},
-    {"_errors"},
+    {"_collector", "_errors"},
     {"_green", "_http", "_options", "_records", "_refusal", "_task", "_values", "_waiters"},
     {"_assertion", "_calls", "_loop_watch", "_statements", "_unflushed"},
     {"_arguments", "_awaiting", "_references", "_transaction"},

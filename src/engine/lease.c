@@ -1013,6 +1013,7 @@ bool pawli_lease_leave(struct pawli_part *part)
 {
     struct pawli_lease_fsm_event event = combine_parts(part->lease, part);
     bool last = part->stored->hold.count == 1; /* model: reentry/leave */
+    bool is_first = part == first_part(part->lease);
 
     if (event.lease_ms == 0) /* no other handle shares the lease, so the lease ends */
         event.kind = PAWLI_LEASE_RELEASE;
@@ -1026,6 +1027,9 @@ bool pawli_lease_leave(struct pawli_part *part)
         change_count(part->stored, -1);
     pawli_list_remove(&part->turn.user_link);
     pawli_list_remove(&part->lease_link);
+    /* A re-entry that began after the event may be a handle that the program has dropped. */
+    if (is_first && part->lease->limit.is_long_hold && pawli_lease_is_live(part->lease))
+        notify_parts(part->lease, PAWL_EVENT_LONG_HOLD, 0);
     pawli_part_unref(part);
     return last;
 }

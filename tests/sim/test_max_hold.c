@@ -199,6 +199,18 @@ static void dropped_reentry_ends_only_after_the_outer_work(void)
     release(0, inner);
 }
 
+static void late_reentry_learns_of_the_long_hold_once_it_is_alone(void)
+{
+    struct pawl_lock *outer = hold(0, 0), *inner;
+
+    run_until_s(200);
+    inner = hold(0, 0);
+    CHECK(n_long_hold_events == 1);
+    release(0, outer);
+    CHECK(n_long_hold_events == 2);
+    release(0, inner);
+}
+
 static void check_kept_lock_ends_at_a_try(unsigned flags)
 {
     struct pawl_lock *lock = hold(flags, 0);
@@ -294,6 +306,7 @@ int main(void)
         WORKLOAD(work_that_outlives_its_request_goes_on),
         WORKLOAD(dropped_handle_gets_its_grace_period),
         WORKLOAD(dropped_reentry_ends_only_after_the_outer_work),
+        WORKLOAD(late_reentry_learns_of_the_long_hold_once_it_is_alone),
         WORKLOAD(kept_lock_ends_at_a_try_after_3_minutes),
         WORKLOAD(kept_lock_of_a_request_ends_at_a_try_after_3_minutes),
         WORKLOAD(commit_after_long_work_has_3_minutes_although_others_want_the_lock),

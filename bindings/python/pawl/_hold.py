@@ -14,6 +14,7 @@ from ctypes import byref, c_size_t
 from typing import Any, NamedTuple, TypeVar
 
 from . import _native as native
+from ._collector import request_collection
 from ._connection import Connection, Connector
 from ._enclosing import refuse_commits, transactions_to_keep
 from ._errors import (
@@ -465,13 +466,14 @@ class Hold:
 
     def _on_long_hold(self) -> None:
         """Drop pawl's own reference, so that __del__() runs if the program has none either."""
-        if not self._is_first("_long_hold_seen"):  # each name of a multi-key lock reports it
+        if not self._is_first("_long_hold_seen"):  # the event can repeat
             return
         connection, self._is_watched = self._connection, True
         needed = self._pointer, self._settings.connector
         connection.weak_handles[self._id] = weakref.ref(self), needed
         if not connection.handles.pop(self._id, None):  # it was released meanwhile
             connection.forget(self._id)
+        request_collection()
 
     def __del__(self) -> None:
         # After `if lock.try_acquire(): work()`, the work still needs the grace period and on_lost.

@@ -18,9 +18,9 @@
 #include "platform/platform.h"
 #include "util/buf.h"
 #include "util/glob.h"
+#include "util/list.h"
 
 #define TRY_READ_INTERVAL_NS (1000 * PAWLI_NS_PER_MS)
-#include "util/list.h"
 
 struct query {
     struct pawli_ordered_request request;

@@ -40,6 +40,7 @@ public sealed class DefaultLimitScenarios
         Assert.True(dropped.IsCancellationRequested);
         Assert.Equal(["job", "outliving", "run"], (await app.Locks.ListAsync()).Select(info => info.Name).Order(StringComparer.Ordinal));
         Assert.Contains("await using", Assert.Single(app.Log.Named("MaxHoldReached"), entry => "forgotten".Equals(entry.LockName)).Text);
+        Assert.All(app.Log.Named("MaxHoldReached"), entry => Assert.Contains("of 180 s", entry.Text));
         Assert.Contains("MaxHold", Assert.Single(app.Log.Named("LongHold"), entry => entry.Text.Contains("\"job\"")).Text);
 
         Assert.Equal(0, ReadLongHolds());
