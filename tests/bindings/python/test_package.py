@@ -45,12 +45,7 @@ def test_declarations_match_the_headers():
         "stats",
     ):
         struct = getattr(native, name.title().replace("_", ""))
-        size = (
-            "offsetof(struct pawl_stats, wait_ms)"
-            if name == "stats"
-            else f"sizeof(struct pawl_{name})"
-        )
-        facts.append(f"{size} == {ctypes.sizeof(struct)}")
+        facts.append(f"sizeof(struct pawl_{name}) == {ctypes.sizeof(struct)}")
         facts += [
             f"offsetof(struct pawl_{name}, {field}) == {getattr(struct, field).offset}"
             for field, _ in struct._fields_
