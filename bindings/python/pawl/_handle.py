@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ctypes
+import weakref
 from collections.abc import Iterator
 from typing import cast
 
 from . import _native as native
 from . import _assertion, _request
 from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
+from ._collector import request_collection
 from ._enclosing import refuse_commits
 from ._errors import LOSS_REASONS, LockLost, StoreError, UsageError, check, describe, loss
 from ._hold import Hold
@@ -203,6 +205,17 @@ class Handle(Hold, BlockManager["Handle"]):
         if request := _request.current.get():
             request.add(self)
 
+    def _on_long_hold(self) -> None:
+        """Drop pawl's own reference, so that a finalizer runs if the program has none either."""
+        if not self._is_first("_long_hold_seen"):  # the event can repeat
+            return
+        self.__class__, connection = _WatchedHandle, self._connection
+        needed = self._pointer, self._settings.connector
+        connection.weak_handles[self._id] = weakref.ref(self), needed
+        if not connection.handles.pop(self._id, None):  # it was released meanwhile
+            connection.forget(self._id)
+        request_collection()
+
     def _detach(self) -> str:
         """Give up the handle without releasing its lock. Return the text for release_detached().
 
@@ -222,6 +235,16 @@ class Handle(Hold, BlockManager["Handle"]):
         if result in LOSS_REASONS:
             raise refuse_commits(self._loss(result), self)
         check(result, self.names)
+
+
+class _WatchedHandle(Handle):
+    """Other handles have no finalizer, which would swallow the exception of a signal handler."""
+
+    def __del__(self) -> None:
+        # After `if lock.try_acquire(): work()`, the work still needs the grace period and on_lost.
+        if self._connection.weak_handles.pop(self._id, None) is not None:
+            self._connection.handles[self._id] = self
+            native.lock_set_short_hold(self._pointer, 1)
 
 
 def current_handle() -> Handle:

@@ -8,13 +8,11 @@ import ctypes
 import logging
 import threading
 import time
-import weakref
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from ctypes import byref, c_size_t
 from typing import Any, NamedTuple, TypeVar
 
 from . import _native as native
-from ._collector import request_collection
 from ._connection import Connection, Connector
 from ._enclosing import refuse_commits, transactions_to_keep
 from ._errors import (
@@ -85,7 +83,6 @@ class Hold:
     _enterable: Sequence[Transaction] = ()  # those whose kept locks the acquire may enter
     _is_kept = False  # the caller has released the hold, but a transaction still needs it
     _is_rolled_back = False  # no transaction that has kept the hold has committed
-    _is_watched = False  # see _on_long_hold()
     _cancel_id: ctypes.c_uint64 | None = None
     _failure: Error | None = None
     _wait_ms = native.NO_WAIT
@@ -458,30 +455,12 @@ class Hold:
         self._watcher = None
         self._connection.forget(self._id)
 
-    # ---- The default maximum hold time ----
-
     def _outlive_request(self) -> None:
         if not self._released:
             native.lock_set_short_hold(self._pointer, 0)
 
     def _on_long_hold(self) -> None:
-        """Drop pawl's own reference, so that __del__() runs if the program has none either."""
-        if not self._is_first("_long_hold_seen"):  # the event can repeat
-            return
-        connection, self._is_watched = self._connection, True
-        needed = self._pointer, self._settings.connector
-        connection.weak_handles[self._id] = weakref.ref(self), needed
-        if not connection.handles.pop(self._id, None):  # it was released meanwhile
-            connection.forget(self._id)
-        request_collection()
-
-    def __del__(self) -> None:
-        # After `if lock.try_acquire(): work()`, the work still needs the grace period and on_lost.
-        if not self._is_watched:
-            return
-        if self._connection.weak_handles.pop(self._id, None) is not None:
-            self._connection.handles[self._id] = self
-            native.lock_set_short_hold(self._pointer, 1)
+        """Called after 180 s under the default limit of 24 hours."""
 
     # ---- Loss ----
 

@@ -9,7 +9,7 @@ import time
 
 import pytest
 import uvicorn
-from fastapi import BackgroundTasks, FastAPI, HTTPException
+from fastapi import BackgroundTasks, FastAPI
 from python_binding import is_free, pawl
 
 import stores
@@ -84,11 +84,6 @@ def create_shop(clients, handles, finish):
     async def forget():
         await clients["redis"].lock("forgotten").acquire_async()
 
-    @app.post("/fail")
-    def fail():
-        handle = clients["redis"].lock("failed").acquire()
-        raise HTTPException(400, handle.name)
-
     return app
 
 
@@ -107,8 +102,11 @@ def test_only_requests_and_dropped_handles_end_after_3_minutes_on_every_store(ca
         jobs = [client.lock("job").acquire() for client in clients.values()]
         limited = clients["redis"].lock("limited", max_hold=3600).acquire()
         clients["redis"].lock("dropped", on_lost=losses.append).acquire()
+        cycle = [clients["redis"].lock("in a cycle").acquire()]
+        cycle.append(cycle)
+        del cycle
         started = time.monotonic()
-        for path in ("/start", "/forget", "/fail", *(f"/hang/{name}" for name in urls)):
+        for path in ("/start", "/forget", *(f"/hang/{name}" for name in urls)):
             post(path)
         await_true(lambda: len(handles) == len(urls) + 2, "the requests", 60)
         all_held = time.monotonic()
@@ -127,7 +125,7 @@ def test_only_requests_and_dropped_handles_end_after_3_minutes_on_every_store(ca
                 60,
             )
         assert is_free(others["redis"], "dropped", "forgotten")
-        await_true(lambda: is_free(others["redis"], "failed"), "a garbage collection", 120)
+        await_true(lambda: is_free(others["redis"], "in a cycle"), "a garbage collection", 120)
         assert [loss.reason for loss in losses] == ["max_hold"]
         assert all(each.held for each in (*jobs, limited, handles["task"], handles["background"]))
         for handle in (*jobs, limited):
