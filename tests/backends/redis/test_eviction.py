@@ -465,7 +465,7 @@ def test_lasting_lock_from_before_the_shortage_stays_busy(cache, kind):
     evict_everywhere(cache)
     time.sleep(0.3)  # until the last check is out of date
     pawl(cache, "show", "k", code=0)
-    assert "k" in pawl(cache, "ls", code=0).out.split()
+    assert "k" in pawl(cache, "ls", "--all", code=0).out.split()
     pawl(cache, "run", "--wait", "3s", "k", "--", "true", code=EXIT_BUSY)
 
 
