@@ -246,9 +246,38 @@ static void sleep_ms(int64_t duration_ms)
     pawli_mutex_destroy(&mutex);
 }
 
-int pawl_force_release(struct pawl_client *client, const char *name, uint64_t token, unsigned flags)
+/* Repeats a refused request for each present holder that @token selects. A repeat without a token
+ * could free the next holder, which the operator has never seen. */
+static int force_again(struct pawl_client *client, const char *name, uint64_t token, unsigned flags)
 {
     int64_t give_up_ns = pawli_after_ns(FORCE_RETRY_MAX_MS), retry_ms;
+    struct pawl_lock_info *info = NULL;
+    int result = PAWL_ENOTLOCKED, rc = token == 0 ? pawl_inspect(client, name, &info) : 0;
+    size_t n_holders = info != NULL ? info->holders_len : token != 0;
+
+    if (info != NULL && info->n_holders > n_holders)
+        rc = pawli_fail(PAWL_ENOTREADY, "the lock was not freed: the server is checking for a data "
+                                        "loss. Try again in a few seconds");
+    for (size_t i = 0; rc == 0 && i < n_holders; i++) {
+        uint64_t selected = info != NULL ? info->holders[i]->token : token;
+
+        rc = force_once(client, name, selected, flags, &retry_ms);
+        while (retry_ms > 0 && pawli_boot_ns() < give_up_ns) {
+            sleep_ms(retry_ms);
+            rc = force_once(client, name, selected, flags, &retry_ms);
+        }
+        if (rc == 0)
+            result = 0;
+        else if (token == 0 && (rc == PAWL_ENOTHELD || rc == PAWL_ENOTLOCKED))
+            rc = 0;
+    }
+    pawl_lock_info_free(info);
+    return rc < 0 ? rc : result;
+}
+
+int pawl_force_release(struct pawl_client *client, const char *name, uint64_t token, unsigned flags)
+{
+    int64_t retry_ms;
     int rc;
 
     if ((flags & ~(PAWL_FORCE_NOW | PAWL_FORCE_FOREIGN)) != 0)
@@ -260,10 +289,8 @@ int pawl_force_release(struct pawl_client *client, const char *name, uint64_t to
     /* Another thread may close the client between two requests. */
     (void)pawli_client_ref(client);
     rc = force_once(client, name, token, flags, &retry_ms);
-    while (retry_ms > 0 && pawli_boot_ns() < give_up_ns) {
-        sleep_ms(retry_ms);
-        rc = force_once(client, name, token, flags, &retry_ms);
-    }
+    if (retry_ms > 0)
+        rc = force_again(client, name, token, flags);
     pawli_client_unref(client);
     return rc;
 }

@@ -17,7 +17,13 @@ import pawl_cli
 import sharding_proxy
 import stores
 from cases import BUILD, await_true
-from redis_format import MARKER_PREFIX, write_evicted_lock, write_lock_of_newer_format
+from proxy import Proxy
+from redis_format import (
+    DEFAULT_MARKER,
+    MARKER_PREFIX,
+    write_evicted_lock,
+    write_lock_of_newer_format,
+)
 from stores.redis import RedisServer
 
 
@@ -131,6 +137,38 @@ def test_force_release_that_frees_nothing_raises_and_notifies_no_holder(redis):
         with pytest.raises(pawl.StoreError, match=r"was not freed.*Try again in \d+ s"):
             client.force_release("k", now=True)
         handle.check()
+
+
+class RepeatsHeldBack(Proxy):
+    """Holds back each immediate force-release that follows a refused one, until `go` is set."""
+
+    def __init__(self, redis):
+        self.redis, self.is_holding, self.go = redis, threading.Event(), threading.Event()
+        super().__init__(redis.socket)
+
+    def change(self, _number, to_server, data):
+        is_force = to_server and data.endswith(b"$1\r\n1\r\n$1\r\n0\r\n")
+        if is_force and self.redis("EXISTS", DEFAULT_MARKER):
+            self.is_holding.set()
+            self.go.wait()
+        return data
+
+
+def test_force_release_that_waits_spares_the_next_holder(redis, client):
+    first = client.lock("k").acquire()
+    redis("DEL", DEFAULT_MARKER)  # the next request starts a short wait
+    with (
+        RepeatsHeldBack(redis) as proxy,
+        pawl.Client(proxy.url + "?command_timeout=60s") as operator,
+        ThreadPoolExecutor(1) as pool,
+    ):
+        forcing = pool.submit(operator.force_release, "k", now=True)
+        assert proxy.is_holding.wait(60)
+        first.release()
+        with client.lock("k", wait=60):
+            proxy.go.set()
+            assert not forcing.result()
+            assert not is_free(client, "k")
 
 
 def test_force_release_notifies_only_the_chosen_holder_of_the_same_client():
