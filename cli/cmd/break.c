@@ -101,7 +101,7 @@ static void print_consequences(const struct break_command *b, const struct pawl_
                   verdict_text(&b->info, holder));
     if (verdict == VERDICT_MIN_HOLD || holder->in_transaction)
         return;
-    if (verdict == VERDICT_DEAD || verdict == VERDICT_FIXED)
+    if (holder->fixed_lease || owner_liveness(holder) == LIVENESS_EXITED)
         (void)fprintf(
             stderr,
             b->now

@@ -209,14 +209,11 @@ struct deadlock_search {
     size_t longest;
 };
 
-/* All leaders and standbys have the same label, so theirs does not identify a task. */
-static bool shares_label(const struct pawl_lock_info *lock, const struct pawl_owner_info *holder,
-                         const struct pawl_owner_info *waiter)
+static bool shares_label(const struct pawl_owner_info *holder, const struct pawl_owner_info *waiter)
 {
     const char *label = strchrnul(holder->owner, ':');
 
-    return *label != '\0' && strcmp(label, strchrnul(waiter->owner, ':')) == 0 &&
-           !is_healthy_leader(lock, holder);
+    return *label != '\0' && strcmp(label, strchrnul(waiter->owner, ':')) == 0;
 }
 
 static enum relation relation_to_holders(const struct pawl_lock_info *lock,
@@ -236,8 +233,10 @@ static enum relation relation_to_holders(const struct pawl_lock_info *lock,
             continue;
         if (waiter->pid != holder->pid && owner_is_ancestor(holder, waiter->pid))
             return SAME_TASK;
-        if (waiter->pid == holder->pid && relation != SAME_LABEL)
-            relation = shares_label(lock, holder, waiter) ? SAME_LABEL : SAME_PROCESS;
+        /* A leader works, and its standbys wait, independently of the rest of their processes. */
+        if (waiter->pid == holder->pid && relation != SAME_LABEL &&
+            !is_healthy_leader(lock, holder))
+            relation = shares_label(holder, waiter) ? SAME_LABEL : SAME_PROCESS;
     }
     return relation;
 }
@@ -315,17 +314,25 @@ static const struct pawl_lock_info *find_cycle(struct deadlock_search *s, size_t
     return found;
 }
 
+static const struct pawl_lock_info *search(struct deadlock_search *s, enum relation min_relation)
+{
+    memset(s->visited, 0, s->list->n_locks * sizeof *s->visited);
+    s->min_relation = min_relation;
+    s->longest = 0;
+    return find_cycle(s, 0);
+}
+
 static void check_cycles(struct deadlock_search *s)
 {
-    const struct pawl_lock_info *found = find_cycle(s, 0);
+    const struct pawl_lock_info *found = search(s, SAME_TASK);
     bool certain = found != NULL;
 
-    /* A common process is no evidence: its threads and requests wait for locks independently. */
-    if (!certain) {
-        memset(s->visited, 0, s->list->n_locks * sizeof *s->visited);
-        s->min_relation = SAME_LABEL;
-        found = find_cycle(s, 0);
-    }
+    /* The threads and requests of a process wait for locks independently. So a common process is
+     * evidence only in a closed cycle, and a chain needs a common label. */
+    if (found == NULL)
+        found = search(s, SAME_PROCESS);
+    if (found == NULL)
+        found = search(s, SAME_LABEL);
     if (found != NULL) {
         report_add(certain ? LEVEL_FAIL : LEVEL_WARN, "cycle",
                    certain ? _("deadlock: %s") : _("possible deadlock between processes: %s"),
@@ -353,7 +360,7 @@ static void check_waiters(struct pawl_client *client, const struct pawl_lock_inf
     struct pawl_lock_list *list = NULL;
     int rc = pawl_list(client, NULL, 0, MAX_SCANNED_KEYS, &list);
     const struct pawl_lock_info *listed = list_find(list, info);
-    struct deadlock_search s = { .list = list, .min_relation = SAME_TASK };
+    struct deadlock_search s = { .list = list };
 
     report_section("chain", _("Waiters"));
     check_queue(info);

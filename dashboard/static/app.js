@@ -49,7 +49,7 @@ function modeBadge({ mode, n_holders, limit }) {
   return badge(mode, t(mode) + (mode === "semaphore" ? ` ${n_holders}/${limit}` : ""));
 }
 
-/** A long hold renews on time, so it is healthy for the store. Its work may hang all the same. */
+/** A long hold renews on time, so it is healthy for the store. Its work may still hang. */
 const stateBadge = (state, isLongHold) => isLongHold && state === "healthy" ? badge("warn", t("long hold")) : badge(state);
 
 const worstHolder = lock => lock.holders.find(h => h.state === lock.state) ?? lock.holders[0];

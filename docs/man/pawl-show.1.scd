@@ -14,7 +14,7 @@ Show a lock's holder, fencing token, lease, renewal status and wait queue.
 If several processes share the holder's owner, one that renews the lock is shown.
 If only an ended job's background processes hold the lock, the field leftovers names them.
 The field long hold (long_hold in JSON) marks a holder with the default maximum hold time of 24 hours
-that has held the lock for over 3 minutes while somebody else wants it.
+that has held the lock for over 3 minutes while somebody else wants it. It never marks *pawl run*.
 More callers can be waiting inside the processes that are in that queue.
 The exit code is 1 if the lock is free.
 

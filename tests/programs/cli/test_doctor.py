@@ -474,7 +474,8 @@ def test_names_a_chain_only_if_the_waiter_belongs_to_the_holder(redis, actor, la
     assert named("chain") == is_related
     second.acq("wanted", "a", wait=600000, owner=owner(4, labels[0]))
     second.await_waiters(1, "a")
-    assert named("cycle") == is_related
+    # A closed cycle is evidence even without labels, unless it runs through a standby.
+    assert named("cycle") == ("leader" not in labels)
 
 
 def test_show_and_doctor_report_a_long_hold(redis, actor):

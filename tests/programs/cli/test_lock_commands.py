@@ -464,6 +464,7 @@ def test_break_promises_no_notification_for_a_lock_that_nobody_renews(redis: Red
     revoked = pawl(redis, "break", "--yes", "k", code=0).err
     assert "nobody is notified" in revoked and "add --now" in revoked
     assert "The holder is notified" not in revoked
+    assert "nobody is notified" in pawl(redis, "break", "--now", "--yes", "k", code=0).err
 
 
 def test_break_revokes_the_inspected_grant_and_audits(redis, top):

@@ -16,6 +16,8 @@ from dashboard_servers import Dashboard, EmbeddedDashboard, until
 import stores
 from cases import skip_unless_permitted
 from pawl_cli import pawl
+from restricted_scripts import RestrictedScripts
+from stores.cluster import Cluster
 from stores.etcd import Etcd
 from stores.postgresql import PostgreSQL
 from stores.redis import RedisServer
@@ -97,6 +99,16 @@ def test_failed_check_is_repeated_soon_and_is_no_refusal(
         both.await_refusal(None)
         redis("CONFIG", "SET", "appendonly", "yes")
         both.await_all("doctor", lambda reply: "AOF is enabled" in str(reply))
+
+
+def test_cluster_that_hides_info_from_scripts(tmp_path: Path) -> None:
+    with Cluster(shards=1, replicas=0) as cluster:
+        node = cluster.primary()
+        with RestrictedScripts(node.port, "name == 'INFO'", "ERR not allowed") as service:
+            node("CONFIG", "SET", "cluster-announce-port", service.port)
+            until(lambda: node("CLUSTER", "SLOTS")[0][2][1] == service.port, SOON_S)
+            with Dashboard(tmp_path, service.url) as board:
+                assert "scripts cannot read INFO" in str(board.api("locks")["refusals"])
 
 
 def test_recovery_period_of_redis_counts_down(redis: RedisServer, tmp_path: Path) -> None:

@@ -569,12 +569,16 @@ static const char use_one_server[] = N_(
 
 /* Some services answer the client's INFO, but refuse it in scripts. The client's cannot replace the
  * script's: a flush or a failover after it would go unnoticed on a connection that stays open. */
-static bool hides_info_from_scripts(struct server *s)
+static bool check_info_in_scripts(struct server *s)
 {
     const redisReply *reply =
         s->session.is_sharded ? NULL : SEND(s, "EVAL", pawli_shard_script, "0");
 
-    return reply != NULL && reply->type == REDIS_REPLY_STRING && reply->len == 0;
+    if (reply == NULL || reply->type != REDIS_REPLY_STRING || reply->len > 0)
+        return true;
+    REPORT(s, FAIL, "recovery", use_one_server,
+           N_("scripts cannot read INFO, which the recovery period needs: no lock is granted"));
+    return false;
 }
 
 static void report_no_recovery(struct server *s)
@@ -675,11 +679,8 @@ static void check_recovery(struct server *s)
         report_denied(s, "info", LOCKING);
         return;
     }
-    if (hides_info_from_scripts(s)) {
-        REPORT(s, FAIL, "recovery", use_one_server,
-               N_("scripts cannot read INFO, which the recovery period needs: no lock is granted"));
+    if (!check_info_in_scripts(s))
         return;
-    }
     if (s->is_cluster && !s->session.is_sharded && is_denied(SEND(s, "CLUSTER", "NODES"))) {
         report_denied(s, "cluster|nodes", LOCKING);
         return;
@@ -1032,7 +1033,7 @@ static void check_refusals(struct server *s)
         check_default_marker(s);
     else if (s->session.recovery_period_ms > 0 && !can_use_recovery(s))
         report_no_recovery(s);
-    else if (s->session.recovery_period_ms > 0 && s->info_len > 0)
+    else if (s->session.recovery_period_ms > 0 && s->info_len > 0 && check_info_in_scripts(s))
         check_recovery_marker(s);
 }
 
