@@ -1,6 +1,6 @@
 #!/usr/bin/env python3
 """Checks that work is done, or reported as not done, while the store and the application fail.
-Three ASP.NET Core processes take orders and run jobs and a leader. See README.md."""
+Three ASP.NET Core processes take orders and run jobs and a leader. See tests/README.md."""
 
 import argparse
 import contextlib

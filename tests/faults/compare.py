@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs pawl with its defaults and the usual SET NX lock through the same events, and prints what
 the application sees. Fails if work overlaps under pawl, or if pawl does harm where that lock does
-none. See README.md."""
+none. See tests/README.md."""
 
 import argparse
 import bisect
@@ -91,7 +91,7 @@ FLOOD = "a flood of failures"
 NEW_CLIENT = "a new client got no lock"
 LATE_RECOVERY = "late recovery"
 NO_RECOVERY = "no recovery"
-# By how much pawl may differ from the recipe by chance. README.md has the rules.
+# By how much pawl may differ from the recipe by chance. See tests/README.md.
 GRANTS_FACTOR = 5
 EXTRA_ERRORS = 3
 EXTRA_FAILURES = 3 * N_PROCESSES  # one for each caller

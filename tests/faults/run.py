@@ -1,4 +1,4 @@
-"""Run real clients and servers under faults, then check the recorded history. See README.md."""
+"""Run real clients and servers under faults, then check their history. See tests/README.md."""
 
 import argparse
 import collections

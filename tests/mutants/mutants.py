@@ -1,4 +1,4 @@
-"""Reads the mutants in lists/ and applies them. README.md describes the format."""
+"""Reads the mutants in lists/ and applies them. tests/README.md describes the format."""
 
 import contextlib
 import re

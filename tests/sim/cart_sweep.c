@@ -1,5 +1,5 @@
 /* Compares multi-key locks with nested locks in sorted order, in virtual time. Carts arrive at four
- * clients at random, and wait for up to 5 s. See README.md.
+ * clients at random, and wait for up to 5 s. See tests/README.md.
  *
  * usage: cart_sweep [PATTERN...]    runs the cells whose title matches a pattern, or all */
 #include <fnmatch.h>
