@@ -40,13 +40,15 @@ def documented_capabilities(store):
     page = Path(SOURCE, "docs/backends/README.md").read_text("utf-8").split("## Capabilities")[1]
     lines = re.findall(r"^\| (.*?) +\|$", page, re.M)
     header, _, *rows = (re.split(r" +\| +", line) for line in lines)
-    column = [name.lower() for name in header].index(type(store).__name__.lower())
+    name = type(store).__name__.lower()
+    [column] = (i for i, names in enumerate(header) if name in names.lower().split(", "))
     bits = dict(
         re.findall(
             r"#define (PAWL_CAP_\w+) +(0x\w+)u", Path(SOURCE, "include/pawl.h").read_text("utf-8")
         )
     )
-    return sum(int(bits[row[1].strip("`")], 16) for row in rows if row[column] == "yes")
+    flags = " ".join(row[1] for row in rows if row[column] == "yes")
+    return sum(int(bits[flag], 16) for flag in re.findall(r"PAWL_CAP_\w+", flags))
 
 
 def run(command, store, timeout_s, case, may_pause, env=None):

@@ -1,4 +1,4 @@
-"""The operations of docs/maintenance.md, on a Sentinel or Cluster store."""
+"""The operations of docs/production.md, on a Sentinel or Cluster store."""
 
 import contextlib
 import os

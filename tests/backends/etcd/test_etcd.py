@@ -429,7 +429,7 @@ def test_doctor_reports_members_compaction_and_the_guarantee(etcd):
 
 
 def test_order_service_moves_from_redis_on_the_same_database(etcd, redis, tmp_path):
-    """The procedure in docs/backends/etcd.md."""
+    """The procedure in docs/backends/others.md."""
 
     def submit(url):
         with Instance(tmp_path, url, "orders") as instance:

@@ -356,7 +356,7 @@ def test_connection_errors_are_reported():
 def test_production_lists_the_manual_checks():
     found = diagnose("redis://127.0.0.1:1", "--production", code=2)
     assert sum(f["severity"] == "question" for f in found) >= 8
-    page = read_file(os.path.join(SOURCE, "docs", "production-checklist.md"))
+    page = read_file(os.path.join(SOURCE, "docs", "production.md"))
     for finding in found:
         if finding["severity"] == "question":
             assert finding["message"].split("?")[0] in " ".join(page.split()), finding
