@@ -96,7 +96,7 @@ def npgsql_string(server, database="postgres"):
 
 
 def test_transaction_checks_a_lock_in_postgresql():
-    example = documented("WebApplicationFactory", "docs/fencing-reference.md")
+    example = documented("WebApplicationFactory", "docs/fencing.md")
     scenarios = (HERE / "dotnet/AssertHeldScenarios.cs").read_text("utf-8")
     assert all(line in scenarios for line in example.splitlines())
     with stores.create("postgresql") as server:

@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -25,6 +26,8 @@ PAGES = {
     "modes/read-write": (["lock:catalog"], "--shared"),
     "modes/semaphore": (["lock:exports"], "--limit=4"),
 }
+# These modes have no example of their own, only a row of options for the semaphore's example.
+TABLE_ROWS = {"modes/minimum-hold": "Minimum hold", "modes/read-write": "Read lock"}
 C_MAIN = """
 #include <stdlib.h>
 int main(void)
@@ -48,9 +51,19 @@ def work(text):
 """
 
 
+def option(row: str, language: str) -> str:
+    """A mode's option, from the table of docs/modes.md."""
+    [line] = re.findall(rf"^\| {row} .*", Path(SOURCE, "docs/modes.md").read_text("utf-8"), re.M)
+    return re.findall("`(.*?)`", line)[["csharp", "python", "c unit", "sh"].index(language)]
+
+
 def example(page, language):
     names, _ = PAGES[page]
-    [code] = (code for code in code_blocks(language, f"docs/{page}.md") if names[0] in code)
+    if page in TABLE_ROWS:
+        code = replace_once(example("modes/semaphore", language), "lock:exports", names[0])
+        return replace_once(code, option("Semaphore", language), option(TABLE_ROWS[page], language))
+    path = "docs/modes.md" if page.startswith("modes/") else f"docs/{page}.md"
+    [code] = (code for code in code_blocks(language, path) if names[0] in code)
     return code
 
 
@@ -84,6 +97,13 @@ def c_command(page, tmp_path):
     flags = [f"-I{SOURCE}/include", f"-L{BUILD}/lib", f"-Wl,-rpath,{BUILD}/lib", "-lpawl"]
     subprocess.run(["cc", source, *flags, "-o", program], check=True)
     return [program]
+
+
+def test_table_has_the_options_of_the_command(redis) -> None:
+    assert option("Read lock", "sh") == PAGES["modes/read-write"][1]
+    assert option("Semaphore", "sh") == PAGES["modes/semaphore"][1]
+    pawl(redis, "run", option("Minimum hold", "sh"), "k", "--", "true", code=0)
+    try_lock(redis, "k", code=BUSY)
 
 
 @pytest.mark.parametrize("page", PAGES)

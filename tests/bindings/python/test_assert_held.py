@@ -175,7 +175,7 @@ def test_asynchronous_drivers(server, client, prefix, begin):
 
 def test_documented_test_passes_under_the_test_runner_of_django(server, tmp_path):
     pytest.importorskip("django", reason="python3-django is not installed")
-    [code] = (code for code in examples("docs/fencing-reference.md") if "TestCase" in code)
+    [code] = (code for code in examples("docs/fencing.md") if "TestCase" in code)
     database = {
         "ENGINE": "django.db.backends.postgresql",
         "NAME": "shop",

@@ -83,7 +83,7 @@ def test_detached_lock_ends_with_its_celery_task_even_after_a_failure(client, re
 
 def test_downgrade_changes_the_mode_and_releases_both_handles(client):
     modes = []
-    code = recipe("modes/read-write", "writer.release()")
+    code = recipe("modes", "writer.release()")
     run(code * 2, client, lambda _: modes.append(client.inspect("lock:prices").mode))
     assert modes == ["exclusive", "shared"] * 2
     assert is_free(client, "lock:prices")
@@ -91,7 +91,7 @@ def test_downgrade_changes_the_mode_and_releases_both_handles(client):
 
 def test_rate_limit_delays_the_eleventh_job(client):
     start, times = time.monotonic(), []
-    code = recipe("modes/minimum-hold", "limit=10").replace("min_hold=60", "min_hold=1")
+    code = recipe("modes", "limit=10").replace("min_hold=60", "min_hold=1")
     run(code * 11, client, lambda _: times.append(time.monotonic()))
     assert times[10] - start > 0.99
 

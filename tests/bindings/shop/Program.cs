@@ -42,7 +42,21 @@ app.MapPost("/fence/{sku}", async (string sku, ILockProvider locks, ShopDb db) =
 });
 app.MapPost("/assert-held/{sku}", async (string sku, ILockProvider locks, ShopDb db) =>
 {
-    // Paste from docs/fencing.md: AssertHeldAsync
+    await using var handle = await locks.AcquireAsync($"lock:stock:{sku}");
+    var product = await db.Products.SingleOrDefaultAsync(product => product.Sku == sku);
+    if (product is not { Stock: > 0 } || product.Sku != sku)
+        return Results.UnprocessableEntity("Sold out");
+    product.Stock--;
+
+    await db.Database.CreateExecutionStrategy().ExecuteAsync(async () =>
+    {
+        await using var transaction = await db.Database.BeginTransactionAsync();
+        // Paste from docs/fencing.md: AssertHeldAsync
+        await db.SaveChangesAsync(acceptAllChangesOnSuccess: false);
+        await transaction.CommitAsync();
+    });
+    db.ChangeTracker.AcceptAllChanges();
+    return Results.Ok();
 });
 
 using (var scope = app.Services.CreateScope())

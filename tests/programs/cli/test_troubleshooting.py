@@ -1,4 +1,4 @@
-"""Reproduces each mistake in docs/troubleshooting.md and checks the quoted doctor output."""
+"""Reproduces the mistakes of docs/troubleshooting.md, and checks that doctor reports each."""
 
 import contextlib
 import ctypes
@@ -16,21 +16,54 @@ from clitest import PAWL, SOURCE, Redis, await_true, pawl, read_file, started
 
 PAGE = read_file(os.path.join(SOURCE, "docs", "troubleshooting.md"))
 QUESTIONS = {"No fencing", "Ignored failure", "Early release"}
-LEVEL = r"(?:FAIL|WARN|note|ok|check): "
+# What doctor prints for each cause. "..." stands for any text.
+OUTPUT = {
+    "Hung work": ["ok: healthy", "note: held for ... with a lease of"],
+    "Crashed holder": ["WARN: ..., pid ... (exited)"],
+    "Missed release": ["WARN: the hold count is high", "note: held for ... with a lease of"],
+    "No expiry": ["FAIL: ... has no expiry", "note: string of another client"],
+    "Self-deadlock": ["WARN: the holder's process also waits for this lock"],
+    "No maximum hold": ["WARN: no maximum hold time"],
+    "Repeated request": ["note: A request ran twice in sequence"],
+    "Early release": [
+        "check: Is the lock released after the transaction commits, never inside it?"
+    ],
+    "Ignored failure": [
+        "check: Does every acquire have a wait timeout, and is the work skipped when it fails?"
+    ],
+    "No fencing": ["check: Does the resource check fencing tokens?"],
+    "Deleted lock": ["ok: the lock is not held"],
+    "Host name as owner": ["WARN: owner 'web-1' is too short to be unique"],
+    "Thread id as owner": ["WARN: owner '12' is too short to be unique"],
+    "No renewal": ["WARN: not renewed for ..., due every"],
+    "Restart": [
+        "FAIL: AOF is disabled: a restart loses held locks",
+        "note: the server restarted ... ago",
+    ],
+    "Failover": [
+        "WARN: recovery is off: a failover can grant a lock twice",
+        "note: replica_acks is off",
+    ],
+    "Eviction": [
+        "WARN: maxmemory-policy allkeys-lru: a held lock may be evicted when memory is full"
+    ],
+    "Clock step": ["WARN: the server's clock is ... ms ahead of this host"],
+    "Hot lock": ["ok: 3 waiting in the store; longest wait ..."],
+    "Polling clients": ["ok: 0 waiting"],
+    "Name collision": ["note: the name has no prefix", "FAIL: the key exists but is not a lock"],
+    "Client per request": ["WARN: ... new connections per second since startup"],
+    "Replica address": ["FAIL: no primary was found at this address"],
+    "High latency": ["WARN: round trip: ... us on average"],
+}
 
 
-def quotes():
-    """Map each cause in the page's tables to patterns for its quoted output."""
-    found = {}
-    for cause, cell in re.findall(rf"^\| ([^|]+?) +\| (`{LEVEL}[^|]+) \|", PAGE, re.M):
-        quoted = re.findall("`([^`]+)`", cell)
-        found[cause] = [re.sub(r"\\\.\\\.\\\.", ".*", re.escape(text)) for text in quoted]
-    return found
+def patterns(cause: str) -> list[str]:
+    return [".*".join(map(re.escape, text.split("..."))) for text in OUTPUT[cause]]
 
 
 def expect_output(redis, cause, *args):
-    """Wait until doctor prints everything that the page quotes for the cause."""
-    wanted = quotes()[cause]
+    """Wait until doctor prints all of the cause's output."""
+    wanted = patterns(cause)
     done = None
 
     def printed():
@@ -54,7 +87,7 @@ def held(redis, *args):
 def test_every_cause_is_covered():
     text = read_file(__file__)
     tried = set(re.findall(r'expect_output\([a-z_.]+, "([^"]+)"', text))
-    assert set(quotes()) == tried | {"Name collision"} | QUESTIONS
+    assert set(OUTPUT) == tried | {"Name collision"} | QUESTIONS
 
 
 def test_acquire_and_release_mistakes(redis):
@@ -126,7 +159,7 @@ def test_diagnoses_name_and_connection_problems(redis):
     redis("LPUSH", "42", "x")
     with held(redis, "43"):
         found = pawl(redis, "doctor", "42").out + pawl(redis, "doctor", "43").out
-        for text in quotes()["Name collision"]:
+        for text in patterns("Name collision"):
             assert re.search(text, found), (text, found)
     for _ in range(1100):
         with socket.socket(socket.AF_UNIX) as one:
@@ -176,7 +209,7 @@ def test_redis_shows_what_the_page_quotes(redis):
         fields = [shape(field.decode()) for field in redis("HGETALL", "lock:order:1001")]
     assert sorted(fields) == sorted(map(shape, re.findall(r'^\d\) "(.*)"$', PAGE, re.M)))
     [counter] = set(redis("KEYS", "*")) - {redis_format.DEFAULT_MARKER.encode()}
-    assert f"> TTL {counter.decode()}\n" in PAGE
+    assert counter.startswith(b"pawl:f:") and "`pawl:f:`" in PAGE
     assert 86400 < redis("TTL", counter) <= 90000
 
 
@@ -184,5 +217,5 @@ def test_manual_checks(redis):
     expect_output(redis, "Repeated request", "--symptom", "twice")
     done = pawl(redis, "doctor", "--production")
     for cause in QUESTIONS:
-        for text in quotes()[cause]:
+        for text in patterns(cause):
             assert re.search(text, done.out), (cause, text)

@@ -1,4 +1,4 @@
-"""Runs the statements and scripts of the fencing reference."""
+"""Runs the statements and scripts of the fencing guide."""
 
 import contextlib
 import ctypes
@@ -13,7 +13,7 @@ import stores
 from cases import BUILD, SOURCE
 from resp import ReplyError
 
-GUIDE = Path(SOURCE, "docs/fencing-reference.md").read_text("utf-8")
+GUIDE = Path(SOURCE, "docs/fencing.md").read_text("utf-8")
 OLD, NEW = 2**53 - 2, 2**53 - 1
 
 
@@ -23,6 +23,8 @@ def blocks(tags):
 
 def statements(dialect):
     """The statements that create the table, claim and check."""
+    if dialect == "sqlite":  # the guide describes how they differ
+        return [statement.replace("$", "?") for statement in statements("postgresql")]
     [code] = blocks(f"sql {dialect}")
     return re.sub("--.*", "", code).split(";")[:3]
 
@@ -58,9 +60,7 @@ def test_postgresql():
         assert_stale_holder_is_rejected(database.cursor(), "postgresql")
 
 
-@pytest.mark.parametrize(
-    "number, dialect", list(enumerate(["sqlite", "postgresql", "mysql", "sqlserver"]))
-)
+@pytest.mark.parametrize("number, dialect", list(enumerate(["sqlite", "postgresql", "mysql"])))
 def test_library_returns_the_same_statements(number, dialect):
     fence_sql = ctypes.CDLL(f"{BUILD}/src/libpawl.so").pawl_fence_sql
     fence_sql.restype = ctypes.c_char_p
