@@ -123,7 +123,7 @@ static const struct command {
 "  --label TEXT          label shown by ls and show\n"
 "  --owner OWNER         reenter as OWNER, or as the owner of a handle\n"
 "\n"
-"  handle=$(pawl acquire --lease 5m --wait 1m nightly) || exit\n"
+"  handle=$(pawl acquire --lease 30s --wait 1m nightly) || exit\n"
 "  pawl release nightly \"$handle\"\n") },
 { "release", command_release, N_(
 "usage: pawl release [OPTION...] NAME HANDLE\n"

@@ -20,6 +20,8 @@ The lock is not renewed. Prefer pawl run or pawl hold, which renew it.
 
 *--lease TIME*
 	Time until the lock expires (required). Give a time that is longer than the work.
+	On PostgreSQL, Sentinel, Cluster and Redlock, it cannot exceed the address's recovery_period,
+	by default 30s. For longer work, renew the lock as in the second example.
 
 *--max-hold TIME|none*
 	Maximum hold, including renewal by pawl hold (default: 24h).
@@ -49,7 +51,7 @@ pawl warns and acquires it again. Others may have held the lock in between.
 # EXAMPLES
 
 ```
-handle=$(pawl acquire --lease 5m --wait 1m nightly) || exit
+handle=$(pawl acquire --lease 30s --wait 1m nightly) || exit
 pawl release nightly "$handle"
 ```
 

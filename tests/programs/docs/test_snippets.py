@@ -19,6 +19,7 @@ from pathlib import Path
 
 import pytest
 
+import stores
 from cases import BUILD, SOURCE, WERROR, await_true
 from stores.base import find_program
 
@@ -172,6 +173,14 @@ def test_script_releases_its_lock_and_can_run_again(code, redis, tmp_path):
         subprocess.run(["sh", "-ec", script], env={**env, "HOME": str(tmp_path)}, check=True)
         # pawl hold releases just after the script has exited. An expiry would take 30 s.
         await_true(lambda: not redis("EXISTS", "nightly"), "the release", 25)
+
+
+@pytest.mark.slow
+def test_lease_of_the_acquire_example_is_allowed_on_postgresql(tmp_path: Path) -> None:
+    (_, script), *_ = blocks("docs/man/pawl-acquire.1.scd")
+    with stores.create("postgresql") as store:
+        env = {"PATH": f"{BUILD}/bin:{os.environ['PATH']}", "PAWL_URL": store.url}
+        subprocess.run(["sh", "-ec", script], env={**env, "HOME": str(tmp_path)}, check=True)
 
 
 @pytest.mark.parametrize("page", PAGES)
