@@ -137,7 +137,8 @@ test_servers()
     install_conda orms-django-6-sqlalchemy-2.1 django=6 sqlalchemy=2.1 asyncpg \
         djangorestframework fastapi greenlet httpx mysqlclient psycopg2 pytest redis-py
     export PAWL_TEST_PYTHON="$prefix/bin/python"
-    (run_pytest "$build" --all bindings/python/test_transactions.py "$@") || status=1
+    (run_pytest "$build" --all bindings/python/test_transactions.py \
+        bindings/python/test_guide.py "$@") || status=1
     return "$status"
 }
 

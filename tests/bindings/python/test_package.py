@@ -3,7 +3,6 @@
 import ctypes
 import email
 import os
-import re
 import shutil
 import subprocess
 import typing
@@ -13,7 +12,6 @@ from pathlib import Path
 import pytest
 from python_binding import PROGRAMS, examples, pawl, run_python
 
-import stores
 from cases import LOW_PRIORITY, SOURCE
 from package_licenses import assert_licenses_match
 
@@ -59,31 +57,11 @@ def test_declarations_match_the_headers():
     )
 
 
-@pytest.mark.parametrize(
-    "pages",
-    [
-        ["README.md"],
-        ["bindings/python/README.md"],
-        ["docs/bindings/python.md", "docs/bindings/python-reference.md"],
-    ],
-    ids=lambda pages: pages[0],
-)
-def test_documented_examples_run(redis, tmp_path, pages):
-    code = "".join(example for page in pages for example in examples(page))
-    for test in re.findall(r"^def (test_\w+)", code, re.M):
-        code += f"{test}()\n"
+@pytest.mark.parametrize("page", ["README.md", "bindings/python/README.md"])
+def test_documented_examples_run(redis, tmp_path, page):
+    code = "".join(examples(page))
     assert "locks.lock(" in code
     run_python("-c", code.replace("redis://localhost", redis.url), cwd=tmp_path)
-
-
-@pytest.mark.slow
-def test_examples_of_the_guide_sell_exactly_the_stock(redis, tmp_path):
-    code = "".join(examples("docs/bindings/python.md"))
-    code = code.replace('"redis://localhost"', f"{redis.url!r}, wait=120")
-    with stores.create("postgresql") as database:
-        code = code.replace("localhost/shop", database.url.partition("://")[2])
-        (tmp_path / "guide.py").write_text(code.replace('"shop.db"', '"shop.db", timeout=120'))
-        run_python("-m", "guide_buyers", database.url, cwd=tmp_path)
 
 
 @pytest.mark.slow

@@ -13,7 +13,7 @@ from cases import await_true
 
 def recipe(page, text):
     [code] = (code for code in examples(f"docs/{page}.md") if text in code)
-    return code
+    return code.replace("from locking import locks\n", "")  # run() provides the client
 
 
 def run(code, client, work):
@@ -47,18 +47,14 @@ def test_celery_task_is_retried_until_its_lock_is_free(client, redis):
 
 
 @pytest.mark.slow
-def test_scheduled_celery_task_runs_again_after_its_minimum_hold(client):
-    import celery
-
+def test_scheduled_job_runs_again_after_its_minimum_hold(client):
     work = mock.Mock()
     code = recipe("bindings/python", "def send_report").replace("min_hold=30", "min_hold=3")
     task = run(code, client, work)["send_report"]
-    with celery.Celery():
-        for n_runs in (1, 2):
-            task()
-            task()
-            assert work.call_count == n_runs
-            await_true(lambda: is_free(client, "report"), "the end of the minimum hold", 20)
+    for n_runs in (1, 2):
+        assert [task(), task()] == [True, False]
+        assert work.call_count == n_runs
+        await_true(lambda: is_free(client, "report"), "the end of the minimum hold", 20)
 
 
 @pytest.mark.slow

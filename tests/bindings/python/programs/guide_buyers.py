@@ -1,33 +1,26 @@
-"""Runs the guide's examples, in the module `guide`, under contention. Argument: a PostgreSQL URL."""
+"""Runs the guide's examples under contention, in the project that test_guide.py has written."""
 
 import sqlite3
-import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 
 import django
-import guide
-from django.conf import settings
-from django.db import connection, models, transaction
-from fastapi.testclient import TestClient
-from psycopg2.extensions import parse_dsn
 
-options = parse_dsn(sys.argv[1])
-database = {
-    "ENGINE": "django.db.backends.postgresql",
-    "NAME": options.pop("dbname"),
-    "OPTIONS": options,
-}
-settings.configure(DATABASES={"default": database})
 django.setup()
 
+import caching
+import fenced
+import shop
+import transactions
+import web
+from django.core.cache import cache
+from django.db import connection, transaction
+from fastapi.testclient import TestClient
+from store import views
+from store.models import Product
 
-class Product(models.Model):
-    sku = models.TextField(primary_key=True)
-    stock = models.IntegerField()
-
-    class Meta:
-        app_label = "shop"
+import pawl
 
 
 def in_parallel(function, arguments):
@@ -36,13 +29,13 @@ def in_parallel(function, arguments):
 
 
 def order(path):
-    return http.post(path, headers={"User-Id": "1"}).status_code
+    return http.post(path).status_code
 
 
 def buy(cart):
     try:
         with transaction.atomic():
-            guide.buy(cart)
+            views.buy(cart)
             time.sleep(0.02)  # lets the next buyer read old data if the lock has ended
         return True
     except ValueError as error:
@@ -50,22 +43,39 @@ def buy(cart):
         return False
 
 
-db = sqlite3.connect("shop.db", isolation_level=None)
-db.execute("UPDATE stock SET count = 5")
-assert sum(in_parallel(guide.sell, ["tea"] * 20)) == 5
+def sell_fenced(sku: str) -> bool:
+    with closing(sqlite3.connect("shop.db", timeout=120)) as db:
+        return fenced.sell(db, sku)
 
-guide.Base.metadata.create_all(guide.engine)
-with guide.Session(guide.engine) as session, session.begin():
-    session.add_all(
-        [guide.User(id=1), guide.Item(sku="tea", stock=5), guide.Item(sku="cup", stock=5)]
-    )
-with TestClient(guide.app) as http:
+
+def compute() -> str:
+    computed.append(True)
+    time.sleep(0.05)  # lets the other callers miss the cache
+    return "value"
+
+
+with closing(sqlite3.connect("shop.db")) as db, db:
+    pawl.Fence.create_table(db.cursor())
+    db.execute("CREATE TABLE items AS SELECT 'tea' AS sku, 5 AS stock")
+assert sum(in_parallel(sell_fenced, ["tea"] * 20)) == 5
+
+with shop.Session.begin() as session:
+    session.add_all(shop.Item(sku=sku, stock=5) for sku in ("tea", "cup", "pot"))
+with TestClient(web.app) as http:
     for path in ("/buy/tea", "/flash-sale/cup"):
         assert sorted(in_parallel(order, [path] * 60)) == [200] * 5 + [410] * 55
 
-guide.Product = Product
+with shop.Session.begin() as session:
+    cached_before_the_lock = session.get(shop.Item, "pot")
+    transactions.sell_two("pot")
+    assert shop.sell(session, "pot") == 2
+
 with connection.schema_editor() as editor:
     editor.create_model(Product)
 Product.objects.bulk_create([Product("tea", 5), Product("cup", 100), Product("pot", 100)])
 assert sum(in_parallel(buy, [["cup", "tea", "cup"], ["tea", "pot", "cup"]] * 10)) == 5
 assert sum(product.stock for product in Product.objects.all()) == 190
+
+computed: list[bool] = []
+assert in_parallel(lambda key: caching.cached(cache, key, compute), ["key"] * 20) == ["value"] * 20
+assert len(computed) == 1
