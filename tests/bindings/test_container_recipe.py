@@ -1,4 +1,4 @@
-"""The recipe of docs/containers.md, in a root file system that stands in for the ASP.NET image."""
+"""The recipe of docs/install.md, in a root file system that stands in for the ASP.NET image."""
 
 import os
 import re
@@ -76,7 +76,7 @@ def in_image(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def project(packages, tmp_path_factory):
-    program = documented("is locked.", "docs/containers.md")
+    program = documented("is locked.", "docs/install.md")
     return dotnet_sdk.Application(
         tmp_path_factory.mktemp("MyApi"), packages, program, ["Pawl.AspNetCore"]
     )

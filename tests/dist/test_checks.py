@@ -61,4 +61,4 @@ def test_source_with_another_checksum_is_refused(tmp_path, monkeypatch):
 
 
 def test_documentation_names_the_bundled_openssl():
-    assert OPENSSL.version in Path(SOURCE, "docs/platforms.md").read_text("utf-8")
+    assert OPENSSL.version in Path(SOURCE, "docs/install.md").read_text("utf-8")

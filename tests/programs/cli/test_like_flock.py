@@ -1,4 +1,4 @@
-"""Real jobs give the same results under pawl run as under flock, or the safer ones of cron.md."""
+"""Real jobs give the same results under pawl run as under flock, except as pawl-run(1) says."""
 
 import contextlib
 import os

@@ -60,7 +60,7 @@ Start = Callable[[Any, bool], Program]
 @pytest.fixture(scope="module")
 def executable(tmp_path_factory: pytest.TempPathFactory) -> Path:
     blocks = re.findall(
-        r"```c .*?\n(.*?)```", Path(SOURCE, "docs/guide.md").read_text("utf-8"), re.S
+        r"```c .*?\n(.*?)```", Path(SOURCE, "docs/bindings/c.md").read_text("utf-8"), re.S
     )
     [example] = (code for code in blocks if "lock_and_daemonize" in code)
     output = tmp_path_factory.mktemp("flock") / "rotate"

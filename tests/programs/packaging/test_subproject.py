@@ -45,7 +45,7 @@ def assert_takes_a_lock(program: Path) -> None:
 
 @pytest.mark.parametrize("language, file", [("ini", WRAP), ("cmake", FETCH_CONTENT)])
 def test_guide_shows_the_example(language: str, file: str) -> None:
-    guide = Path(SOURCE, "docs/guide.md").read_text("utf-8")
+    guide = Path(SOURCE, "docs/bindings/c.md").read_text("utf-8")
     shown = guide.split(f"```{language}\n")[1].split("```")[0]
     assert URL in shown and shown in (EXAMPLES / file).read_text()
 
