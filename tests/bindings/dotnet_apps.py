@@ -9,7 +9,9 @@ import dotnet_sdk
 from cases import SOURCE
 from stores.base import Member, free_port, is_listening
 
-GUIDE = ("docs/bindings/dotnet*.md", "docs/jobs/*.md")
+GUIDE = "docs/bindings/dotnet.md"
+PACKAGE_README = "bindings/dotnet/README.md"
+PAGES = (GUIDE, "docs/bindings/dotnet-reference.md", "docs/jobs.md", PACKAGE_README)
 
 
 def code_blocks(language, *patterns):
@@ -25,13 +27,29 @@ def code_blocks(language, *patterns):
 
 def documented(text, *patterns):
     """The one C# example that contains the text."""
-    [code] = (code for code in code_blocks("csharp", *(patterns or GUIDE)) if text in code)
+    [code] = (code for code in code_blocks("csharp", *(patterns or PAGES)) if text in code)
     return code
 
 
 def replace_once(text, old, new):
     assert text.count(old) == 1, old
     return text.replace(old, new)
+
+
+def application_files(examples: list[str]) -> dict[str, str]:
+    """Put the examples together as the guide tells its reader to. The first one is Program.cs."""
+    program, *others = examples
+    services, endpoints, files = "", "", {}
+    for code in others:
+        if code.startswith("builder."):
+            services += code
+        elif code.startswith("app."):
+            endpoints += code
+        else:
+            services += "".join(re.findall(r"// In Program.cs: (.*\n)", code))
+            files[re.findall(r"class (\w+)", code)[0] + ".cs"] = code
+    program = replace_once(program, "// Register the later services here.\n", services)
+    return {"Program.cs": replace_once(program, "app.Run();", endpoints + "app.Run();"), **files}
 
 
 def curl(port, path, *options):

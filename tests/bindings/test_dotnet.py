@@ -22,7 +22,7 @@ import stores
 from binding_helpers import assert_true_in_c
 from browser import chromium
 from cases import BUILD, DIES_WITH_PARENT, HANG_TIMEOUT_S, LOW_PRIORITY, SOURCE, VERSION, await_true
-from dotnet_apps import curl, documented, n_logged, reply, running_app, statuses
+from dotnet_apps import PACKAGE_README, curl, documented, n_logged, reply, running_app, statuses
 from pawl_cli import pawl
 from redis_format import n_waiters
 from stores.base import Member, free_port, is_listening, require_backend
@@ -501,26 +501,6 @@ def test_nuget_refuses_every_package_for_netstandard(feed, tmp_path):
     assert set(refused) == packages, failed.value
 
 
-@pytest.mark.slow
-@pytest.mark.xdist_group("nuget")
-def test_new_project_runs_the_documented_controller(redis, feed, tmp_path):
-    program = documented("app.MapControllers()", "docs/bindings/dotnet.md")
-    program = "using Pawl.AspNetCore;\n" + program.replace(
-        "var app =", documented("OnRejected") + "var app ="
-    )
-    app = dotnet_sdk.Application(tmp_path, feed, program, ["Pawl.AspNetCore"])
-    for name in ("OrderController", "OrderLockAttribute", "LockExceptionFilter"):
-        (tmp_path / f"{name}.cs").write_text(documented(f"class {name}"), "utf-8")
-    command = [dotnet_sdk.find(), app.publish() / "app.dll"]
-    with running_app(command, redis, tmp_path / "log") as service:
-        order = (service.port, "/orders", "--json", '{"orderId": "1"}')
-        status, token = reply(curl(*order))
-        assert status == 200 and int(token) > 0
-        redis("SET", "lock:order:1", "another holder")
-        status, body = reply(curl(*order))
-        assert status == json.loads(body)["code"] == 409
-
-
 @pytest.fixture(scope="module")
 def shop_command(feed, tmp_path_factory):
     """Builds shop/Program.cs with the examples of the documentation pasted in."""
@@ -531,12 +511,7 @@ def shop_command(feed, tmp_path_factory):
         (HERE / "shop/Program.cs").read_text("utf-8"),
     )
     app = dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore"])
-    for name in (
-        "StockController",
-        "UnitOfWorkFilter",
-        "UnitOfWorkMiddleware",
-        "LockExceptionFilter",
-    ):
+    for name in ("StockController", "UnitOfWorkFilter", "LockExceptionFilter"):
         (folder / f"{name}.cs").write_text(documented(f"class {name}"), "utf-8")
     example = Path(SOURCE, "examples/aspnet/OrderApi.csproj").read_text("utf-8")
     [provider] = re.findall(r'<PackageReference Include="Npgsql.*', example)
@@ -676,8 +651,8 @@ def test_package_has_a_readme_that_works_alone_and_no_path_of_the_builder(feed):
         assert f'id="Pawl" version="[{VERSION}]"' in files.read("Pawl.AspNetCore.nuspec").decode()
         assert str(SOURCE).encode() not in files.read("lib/net11.0/Pawl.AspNetCore.dll")
     assert not re.search(r"\]\((?!https:)", readme), "a relative link leads nowhere in a feed"
-    for code in re.findall(r"```csharp\n(.*?)```", readme, re.S):
-        assert documented(code) == code
+    run_by_other_tests = [documented(text, PACKAGE_README) for text in ("WithLock", "LockProvider")]
+    assert re.findall(r"```csharp\n(.*?)```", readme, re.S) == run_by_other_tests
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Builds one application from the pages in docs/jobs, and checks each claim on two instances.
+"""Builds one application from the .NET guide and docs/jobs.md, and runs two instances of it.
 
 It also contains the examples of other pages that need a running application.
 """
@@ -16,6 +16,8 @@ import pytest
 import dotnet_sdk
 from cases import SOURCE, await_true
 from dotnet_apps import (
+    GUIDE,
+    application_files,
     code_blocks,
     curl,
     documented,
@@ -31,24 +33,115 @@ from redis_format import n_waiters
 pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("nuget")]
 
 DEADLINE_S = 120
-BUILD_LINE = "var app = builder.Build();"
-LONG_WAIT = """builder.Services.Configure<Pawl.PawlOptions>(o => o.WaitTimeout = TimeSpan.FromSeconds(150));
-"""
-HANGFIRE = """builder.Services.AddHangfire(hangfire => hangfire.UseInMemoryStorage()
+SERVICES = """builder.Services.Configure<Pawl.PawlOptions>(o => o.WaitTimeout = TimeSpan.FromSeconds(150));
+builder.Services.AddSingleton<DistributedLockService>().AddSingleton<RetryingLockService>();
+builder.Services.AddMassTransit(bus =>
+{
+    bus.DisableUsageTelemetry();
+    bus.AddConsumer<Messages.OrderConsumer>();
+    bus.UsingInMemory((context, transport) =>
+    {
+        transport.UseMessageRetry(retry => retry.Interval(10, TimeSpan.FromSeconds(0.5)));
+        transport.ConfigureEndpoints(context);
+    });
+});
+builder.Services.AddHangfire(hangfire => hangfire.UseInMemoryStorage()
     .UseFilter(new AutomaticRetryAttribute { DelaysInSeconds = [0] }));
 if (builder.Configuration["Hangfire"] is not null)
     builder.Services.AddHangfireServer();
-var app = builder.Build();
-app.MapGet("/invoices", (IBackgroundJobClient jobs) => jobs.Enqueue<InvoiceJob>(job => job.RunAsync(default)));
-app.MapGet("/succeeded", (JobStorage jobs) => jobs.GetMonitoringApi().SucceededListCount());
-app.MapGet("/test-report", () => new ReportTests().BuildsTheReport());
-app.MapGet("/depose", (Pawl.ILockAdmin admin) => admin.ForceReleaseAsync("lock:outbox"));
-app.MapPawlDashboard("/locks").AllowAnonymous();
-"""
-OTHER_SERVICES = """builder.Services.AddSingleton<DistributedLockService>();
-builder.Services.AddSingleton<RetryingLockService>().AddControllers();
 if (builder.Configuration["Import"] is not null)
     builder.Services.AddHostedService<Import>();
+"""
+ENDPOINTS = """app.MapPost("/publish", (Messages.PlaceOrder message, IBus bus) => bus.Publish(message));
+app.MapGet("/invoices", (IBackgroundJobClient jobs) => jobs.Enqueue<InvoiceJob>(job => job.RunAsync()));
+app.MapGet("/succeeded", (JobStorage jobs) => jobs.GetMonitoringApi().SucceededListCount());
+app.MapGet("/depose", (Pawl.ILockAdmin admin) => admin.ForceReleaseAsync("lock:outbox"));
+"""
+# Fails in its first run.
+INVOICE_JOB = """using Pawl;
+public class InvoiceJob(ILockProvider locks)
+{
+    public Task RunAsync() => locks.RunAsync("lock:invoices", async ct =>
+    {
+        if (!Directory.Exists("failed"))
+            throw new IOException(Directory.CreateDirectory("failed").Name);
+        await Console.Out.WriteLineAsync("Sent the invoices");
+    });
+}
+"""
+EXAMPLE_CALLER = """using System.Transactions;
+using Microsoft.AspNetCore.Mvc;
+using Pawl;
+using Pawl.AspNetCore;
+public class ExamplesController(ILockProvider locks, RateCache rates) : ControllerBase
+{
+    int count;
+
+    [HttpPost("/token/{sku}"), SkuLock(TimeoutSeconds = 0)]
+    public long Token(string sku) => HttpContext.GetLock().FencingToken;
+
+    // No transaction ends before all callers have the rate.
+    [HttpGet("/stampede")]
+    public async Task<int> CountLoads()
+    {
+        var (missing, allServed) = (8, new TaskCompletionSource());
+        await Task.WhenAll(Enumerable.Range(0, missing).Select(_ => Task.Run(async () =>
+        {
+            using var transaction = new TransactionScope(TransactionScopeAsyncFlowOption.Enabled);
+            await rates.GetAsync(async ct =>
+            {
+                await Task.Delay(500, ct);
+                return $"{Interlocked.Increment(ref count)}";
+            });
+            if (Interlocked.Decrement(ref missing) == 0)
+                allServed.SetResult();
+            await allServed.Task.WaitAsync(TimeSpan.FromSeconds(30));
+        })));
+        return count;
+    }
+
+    [HttpGet("/lend")]
+    public async Task<int> CountReservations()
+    {
+        var items = Enumerable.Range(0, 8);
+        EXAMPLE
+        return count;
+    }
+
+    async ValueTask ReserveAsync(int item, CancellationToken ct)
+    {
+        await using var nested = await locks.AcquireAsync("lock:order:1", cancellationToken: ct);
+        var before = count;
+        await Task.Delay(5, ct);
+        count = before + 1;
+    }
+}
+"""
+# Returns the task of an async local function, as docs/migration.md says.
+RETRYING_SERVICE = """using Pawl;
+public class RetryingLockService(DistributedLockService service, ILogger<RetryingLockService> logger)
+{
+    public PendingLock<ILockHandle?> AcquireAsync(string key, string owner, TimeSpan lease, TimeSpan wait)
+    {
+        return RetryAsync();
+
+        async Task<ILockHandle?> RetryAsync()
+        {
+            for (var attempt = 1; ; attempt++)
+            {
+                try
+                {
+                    return await service.AcquireAsync(key, owner, lease, wait);
+                }
+                catch (LockStoreException error) when (error.IsTransient && attempt < 3)
+                {
+                    logger.LogWarning(error, "Attempt {Attempt} to lock {Key} failed", attempt, key);
+                    await Task.Delay(TimeSpan.FromSeconds(attempt));
+                }
+            }
+        }
+    }
+}
 """
 # Sells two carts. The first loses its lock when its product has been read.
 IMPORT = """using Pawl;
@@ -72,7 +165,11 @@ public class OwnServiceController(RetryingLockService lockService) : ControllerB
     readonly TimeSpan lease = TimeSpan.FromSeconds(30);
 
     [HttpPost("/own-service/{id}")]
-    public async Task<IActionResult> Post(int id, TimeSpan wait) { EXAMPLE }
+    public async Task<IActionResult> Post(int id, TimeSpan wait)
+    {
+        await using var handle = await lockService.AcquireAsync($"lock:order:{id}", owner, lease, wait);
+        return handle is null ? Conflict() : Ok(await SubmitAsync(id));
+    }
 
     async Task<object> SubmitAsync(int id)
     {
@@ -99,16 +196,11 @@ public class OwnServiceController(RetryingLockService lockService) : ControllerB
 }
 """
 CHANGES = {
-    "[Fact]": "",
-    "FromSeconds(5)": "FromSeconds(0.5)",
+    'MapPawlDashboard("/locks")': 'MapPawlDashboard("/locks").AllowAnonymous()',
     # As in SQL Server and MySQL.
     "public required string Sku": """
         [System.ComponentModel.DataAnnotations.Schema.Column(TypeName = "TEXT COLLATE NOCASE")]
         public required string Sku""",
-    "await Task.Delay(1000, ct); // send": """
-        if (!Directory.Exists("failed"))
-            throw new IOException(Directory.CreateDirectory("failed").Name);
-        Console.WriteLine("Sent the invoices"); //""",
 }
 PROJECT = """<Project>
   <PropertyGroup><Nullable>enable</Nullable></PropertyGroup>
@@ -134,28 +226,29 @@ def command(feed, tmp_path_factory):
     """Uses every example. Only the constants above differ from the pages."""
     folder = tmp_path_factory.mktemp("jobs")
     (folder / "Directory.Build.props").write_text(PROJECT)
-    main = documented("class ShopDb")
-    one_term = documented("lock:scheduler")  # test_mode_pages.py runs it
-    program = "using Hangfire;\nusing MassTransit;\n" + main
-    for code in [LONG_WAIT, OTHER_SERVICES, HANGFIRE, *code_blocks("csharp", "docs/jobs/*.md")]:
-        if code.startswith("builder."):
-            lines = code if BUILD_LINE in code else code + BUILD_LINE
-            program = replace_once(program, BUILD_LINE, lines)
-        elif code not in (main, one_term):
-            name = re.search(r"class (\w+)", code)[1]
-            (folder / f"{name}.cs").write_text(changed(code))
-    for name in ("DistributedLockService", "RetryingLockService"):
-        (folder / f"{name}.cs").write_text(documented(f"class {name}", "docs/migration.md"))
+    # test_dotnet_guide.py and test_mode_pages.py run these two.
+    others = (documented("class ShopTests"), documented("lock:scheduler"))
     polly = re.search("`(return pipeline.*?)`", Path(SOURCE, "docs/migration.md").read_text())[1]
-    caller = documented("lockService.", "docs/migration.md")
-    (folder / "Caller.cs").write_text(
-        SERVICE_CALLER.replace("EXAMPLE", caller).replace("POLLY", polly)
-    )
     step = replace_once(documented("scopeFactory."), "var locks", "LoseTea(scope); var locks")
-    (folder / "Import.cs").write_text(IMPORT.replace("EXAMPLE", step))
-    app = dotnet_sdk.Application(
-        folder, feed, changed(program), ["Pawl.AspNetCore", "Pawl.Scheduling"]
+    files = application_files(
+        [
+            *(changed(c) for c in code_blocks("csharp", GUIDE, "docs/jobs.md") if c not in others),
+            documented("OnRejected"),
+            documented("class SkuLockAttribute"),
+            documented("class DistributedLockService", "docs/migration.md"),
+            EXAMPLE_CALLER.replace("EXAMPLE", documented(".Lend()")),
+            IMPORT.replace("EXAMPLE", step),
+            SERVICE_CALLER.replace("POLLY", polly),
+            RETRYING_SERVICE,
+            INVOICE_JOB,
+            SERVICES,
+            ENDPOINTS,
+        ]
     )
+    program = "using Hangfire;\nusing MassTransit;\n" + files.pop("Program.cs")
+    for name, code in files.items():
+        (folder / name).write_text(code, "utf-8")
+    app = dotnet_sdk.Application(folder, feed, program, ["Pawl.AspNetCore", "Pawl.Scheduling"])
     return [dotnet_sdk.find(), app.publish() / "app.dll", "--Logging:LogLevel:MassTransit=Debug"]
 
 
@@ -206,9 +299,26 @@ def await_logged(text, times, *apps):
 
 def test_every_repeat_gets_the_one_order(race, tmp_path):
     order = uuid.uuid4()
-    clicks = race(f"lock:order:{order}", f"/checkout/{order}", [{}] * 20)
+    clicks = race(f"lock:order:{order}", f"/checkout/{order}/cup", [{}] * 20)
     assert set(map(reply, clicks)) == {(200, f'{{"id":"{order}","rejected":false}}')}
-    assert counts(tmp_path)["orders"] == 1
+    assert counts(tmp_path) == {"tea": 5, "cup": 19, "orders": 1}
+
+
+def test_normalized_name_is_refused_in_the_applications_own_format(apps, redis):
+    request = (apps[0].port, "/token/TEA%20", "-X", "POST")
+    status, token = reply(curl(*request))
+    assert status == 200 and int(token) > 0
+    redis("SET", "lock:stock:tea", "another holder")
+    status, body = reply(curl(*request))
+    assert status == json.loads(body)["code"] == 409
+
+
+def test_cache_is_filled_once_and_no_transaction_keeps_its_lock(apps):
+    assert reply(curl(apps[0].port, "/stampede")) == (200, "1")
+
+
+def test_parallel_tasks_enter_a_lent_lock_one_at_a_time(apps):
+    assert reply(curl(apps[0].port, "/lend")) == (200, "8")
 
 
 def test_own_lock_service_reenters_and_gives_each_request_its_own_owner(apps, race, redis):
@@ -242,13 +352,12 @@ def test_buyers_get_exactly_the_stock(race, tmp_path):
 
 
 def test_documented_requests_have_the_stated_results(apps, tmp_path):
-    for code in code_blocks("sh", "docs/jobs/*.md"):
-        if code.startswith("dotnet new"):
+    for code in code_blocks("sh", GUIDE):
+        if not code.startswith("curl "):
             continue
         script = replace_once(code, "localhost:5000", f"127.0.0.1:{apps[0].port}")
         subprocess.run(["env", "no_proxy=*", "sh", "-ec", script], check=True)
-    await_logged("RECEIVE loopback", 5, *apps)
-    assert counts(tmp_path) == {"tea": 0, "cup": 1, "orders": 2}
+    assert counts(tmp_path) == {"tea": 0, "cup": 1, "orders": 1}
 
 
 def test_another_spelling_does_not_bypass_the_lock(apps, tmp_path):
@@ -292,7 +401,7 @@ def test_report_and_leader_run_on_one_instance_and_show_in_the_dashboard(apps):
     leader.terminate()
     await_logged("Polling the outbox", 1, *(app for app in apps if app is not leader))
     reports = [
-        line for app in apps for line in re.findall("Built the report.*", app.log.read_text())
+        line for app in apps for line in re.findall("Built the report.*: ", app.log.read_text())
     ]
     assert len(reports) == len(set(reports))
 
@@ -313,9 +422,8 @@ def test_background_loops_continue_after_a_lost_lock(command, redis, tmp_path):
         await_logged("Polling the outbox", polls + 2, app)
 
 
-def test_report_runs_by_hand_and_in_a_test(apps):
-    requests = [curl(apps[0].port, "/report", "-X", "POST"), curl(apps[0].port, "/test-report")]
-    assert statuses(requests) == [200, 200]
+def test_report_runs_by_hand(apps):
+    assert reply(curl(apps[0].port, "/report", "-X", "POST"))[0] == 200
 
 
 def test_retry_of_a_failed_hangfire_job_does_the_work(command, redis, tmp_path):

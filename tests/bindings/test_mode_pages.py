@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.xdist_group("nuget")]
 
 # The names that each page locks, and the options with which a second holder gets in.
 PAGES = {
-    "jobs/leader": (["lock:scheduler"], None),
+    "jobs": (["lock:scheduler"], None),
     "modes/minimum-hold": (["lock:report"], None),
     "modes/multi-key": (["lock:account:3", "lock:account:7"], None),
     "modes/read-write": (["lock:catalog"], "--shared"),
@@ -117,7 +117,7 @@ def test_example_holds_its_lock_in_its_mode(language, page, redis, request):
             if sharing:
                 pawl(redis, "run", "-n", sharing, name, "--", "true", code=0)
             unlimited = "no maximum hold time" in pawl(redis, "show", name, code=0).out
-            assert unlimited == (page == "jobs/leader")
+            assert unlimited == (page == "jobs")
         holder.finish()
     for name in names:
         try_lock(redis, name, code=BUSY if page == "modes/minimum-hold" else 0)

@@ -12,7 +12,7 @@ using StackExchange.Redis;
 using static Microsoft.AspNetCore.Http.Results;
 
 /// <summary>
-/// Runs each "before" and "after" of docs/migration.md side by side, and expects the same of both.
+/// Runs typical old code beside each port of docs/migration.md, and expects the same of both.
 /// DATABASE is an Npgsql connection string.
 /// </summary>
 public sealed class MigrationPorts : IDisposable
@@ -162,7 +162,7 @@ public sealed class MigrationPorts : IDisposable
         Assert.True(errors is [null, null], $"Before: {errors[0]}\nAfter: {errors[1]}");
     }
 
-    /// <summary>Contains the guide's examples, line for line.</summary>
+    /// <summary>Contains the old code, and the guide's examples line for line.</summary>
     private sealed class Application : IDisposable
     {
         private const string ReleaseScript = "if redis.call('GET', KEYS[1]) == ARGV[1] then redis.call('DEL', KEYS[1]) end";

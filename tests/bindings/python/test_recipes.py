@@ -94,7 +94,7 @@ def test_rate_limit_delays_the_eleventh_job(client):
 
 def test_leader_has_its_label(client):
     holders = []
-    code = recipe("jobs/leader", "lock:scheduler")
+    code = recipe("jobs", "lock:scheduler")
     run(code * 2, client, lambda _: holders.extend(client.inspect("lock:scheduler").holders))
     assert [":leader" in holder.owner for holder in holders] == [True, True]
 

@@ -15,7 +15,7 @@ builder.Services.AddDbContext<ShopDb>(db => db
     .AddInterceptors(new LoseFirstCommitReply()));
 if (builder.Configuration["Locks"] == "postgresql")
 {
-    // Paste from docs/bindings/dotnet-configuration.md: GetConnectionString("Shop")
+    // Paste from docs/bindings/dotnet-reference.md: GetConnectionString("Shop")
 }
 else
 {
@@ -78,6 +78,19 @@ public class Product
 public class ShopDb(DbContextOptions options) : DbContext(options)
 {
     public DbSet<Product> Products => Set<Product>();
+}
+
+/// <summary>Makes the checks that the reference requires of middleware.</summary>
+public sealed class UnitOfWorkMiddleware(RequestDelegate next)
+{
+    public async Task InvokeAsync(HttpContext http, ShopDb db, IScopedLocks locks)
+    {
+        await next(http);
+        if (http.Response.StatusCode >= 400)
+            return;
+        locks.ThrowIfLost();
+        await db.SaveChangesAsync(locks.LostToken);
+    }
 }
 
 [TypeFilter<UnitOfWorkFilter>]
