@@ -403,7 +403,7 @@ int pawli_operation_run(struct pawli_operation *op, int64_t deadline_ns)
     pawli_operation_ref(op);
     if (!pawli_runner_try_enter(runner)) {
         pawli_runner_set_blocked(runner, true);
-        /* Each blocking call needs a thread switch of its own. If such calls were collected, the
+        /* Each blocking call needs a thread switch of its own. If a cork held such calls back, the
          * store would sit idle during those switches. */
         op->start.is_urgent = true;
         pawli_client_post(op->client, &op->start);

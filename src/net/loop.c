@@ -20,12 +20,6 @@
 /* A loop with more descriptors cannot be borrowed, because its thread polls a copy of them. */
 #define LENDABLE_WATCHES_MAX 32
 
-/* See pawli_loop_collect_tasks(). All zero if tasks are due at once. */
-struct collection {
-    size_t n_tasks;
-    int64_t until_ns;
-};
-
 struct pawli_loop {
     struct pawli_poller poller;
     struct pawli_pollfd *fds;     /* has one spare entry, for a descriptor of the poller's own */
@@ -40,12 +34,10 @@ struct pawli_loop {
     void *flush_arg;
     void (*on_post)(void *arg);
     void *on_post_arg;
-    struct collection next_collection; /* what the running flush callback has asked for */
-    struct pawli_mutex mutex;          /* guards the members below */
+    struct pawli_mutex mutex; /* guards the members below */
     struct pawli_list tasks;
     size_t n_posted; /* since the tasks last ran */
     bool has_urgent_task;
-    struct collection collection;
     int64_t corked_until_ns;
     /* Not 0 while the loop is blocked in poll, so that a new task must signal `wakeup`. */
     int64_t asleep_until_ns;
@@ -195,17 +187,14 @@ static void wake_locked(struct pawli_loop *loop)
 }
 
 /* Returns until when posted tasks need not wake the loop. */
-static int64_t collect_until_ns_locked(const struct pawli_loop *loop)
+static int64_t cork_end_ns_locked(const struct pawli_loop *loop)
 {
-    if (loop->has_urgent_task)
-        return 0;
-    return MAX(loop->n_posted < loop->collection.n_tasks ? loop->collection.until_ns : 0,
-               loop->n_posted < CORKED_TASKS_MAX ? loop->corked_until_ns : 0);
+    return loop->has_urgent_task || loop->n_posted >= CORKED_TASKS_MAX ? 0 : loop->corked_until_ns;
 }
 
 static bool has_due_tasks_locked(const struct pawli_loop *loop)
 {
-    int64_t until_ns = collect_until_ns_locked(loop);
+    int64_t until_ns = cork_end_ns_locked(loop);
 
     return !pawli_list_empty(&loop->tasks) && (until_ns == 0 || pawli_boot_ns() >= until_ns);
 }
@@ -275,12 +264,6 @@ bool pawli_loop_has_due_tasks(struct pawli_loop *loop)
     return has;
 }
 
-void pawli_loop_collect_tasks(struct pawli_loop *loop, size_t n_tasks, int64_t until_ns)
-{
-    if (pawli_boot_ns() < until_ns)
-        loop->next_collection = (struct collection){ n_tasks, until_ns };
-}
-
 void pawli_loop_on_flush(struct pawli_loop *loop, void (*flush)(void *arg), void *arg)
 {
     loop->flush = flush;
@@ -297,22 +280,18 @@ void pawli_loop_on_post(struct pawli_loop *loop, void (*posted)(void *arg), void
  * flush, because a failed write can set new timers. */
 static int64_t sleep_limit_locked(const struct pawli_loop *loop, int64_t until_ns)
 {
-    int64_t now_ns = pawli_boot_ns(), collect_ns = collect_until_ns_locked(loop);
+    int64_t now_ns = pawli_boot_ns(), cork_end_ns = cork_end_ns_locked(loop);
 
     until_ns = MIN(until_ns, pawli_timers_next_ns(&loop->timers));
-    if (collect_ns > now_ns || !pawli_list_empty(&loop->tasks))
-        until_ns = MIN(until_ns, collect_ns);
+    if (cork_end_ns > now_ns || !pawli_list_empty(&loop->tasks))
+        until_ns = MIN(until_ns, cork_end_ns);
     return until_ns > now_ns ? until_ns : 0;
 }
 
 static void flush(struct pawli_loop *loop)
 {
-    loop->next_collection = (struct collection){ 0 };
     if (loop->flush != NULL)
         loop->flush(loop->flush_arg);
-    pawli_mutex_lock(&loop->mutex);
-    loop->collection = loop->next_collection;
-    pawli_mutex_unlock(&loop->mutex);
 }
 
 /* Handles sockets and timers in the middle of a long burst of tasks. Without this, the burst would

@@ -29,7 +29,7 @@ struct pawli_watch {
 struct pawli_task {
     struct pawli_list link;
     void (*run)(struct pawli_task *task);
-    bool is_urgent; /* wakes the loop even while it collects tasks or is corked */
+    bool is_urgent; /* wakes the loop even while it is corked */
     bool is_quiet;  /* wakes no thread; the poster must call pawli_loop_borrow() or run the loop */
 };
 
@@ -79,16 +79,12 @@ void pawli_loop_on_post(struct pawli_loop *loop, void (*posted)(void *arg), void
 
 /* Returns whether posted tasks are waiting to run. Thread-safe. */
 bool pawli_loop_has_tasks(struct pawli_loop *loop);
-/* Like pawli_loop_has_tasks(), but false while the tasks are being collected. Thread-safe. */
+/* Like pawli_loop_has_tasks(), but false while the cork holds them back. Thread-safe. */
 bool pawli_loop_has_due_tasks(struct pawli_loop *loop);
 
-/* Lets posted tasks wake the loop only once there are @n_tasks of them, or at @until_ns. They also
- * run if anything else wakes it, such as a reply. Call it from the flush callback; it applies until
- * the next flush. */
-void pawli_loop_collect_tasks(struct pawli_loop *loop, size_t n_tasks, int64_t until_ns);
-
-/* Collects tasks in the same way until @until_ns, at the request of a thread that posts them. 0
- * ends that at once. @is_quiet means the same as for a task. Thread-safe. */
+/* Until @until_ns, lets posted tasks wake the loop only once there are many. They also run if
+ * anything else wakes it, such as a reply. 0 uncorks the loop at once. @is_quiet means the same as
+ * for a task. Thread-safe. */
 void pawli_loop_cork(struct pawli_loop *loop, int64_t until_ns, bool is_quiet);
 
 /* Sets a callback that runs before blocking and after each iteration, to batch writes. */

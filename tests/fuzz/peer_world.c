@@ -183,12 +183,6 @@ void pawli_loop_cancel(struct pawli_loop *loop, struct pawli_task *task)
     pawli_list_remove(&task->link);
 }
 
-/* This loop never sleeps, so it has no wakeups to save. */
-void pawli_loop_collect_tasks(struct pawli_loop *loop, size_t n_tasks, int64_t until_ns)
-{
-    (void)loop, (void)n_tasks, (void)until_ns;
-}
-
 void pawli_loop_on_flush(struct pawli_loop *loop, void (*flush)(void *arg), void *arg)
 {
     loop->flush = flush;

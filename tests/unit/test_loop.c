@@ -103,14 +103,13 @@ static void removing_watches_in_a_callback_skips_no_other(void **state)
     pawli_loop_free(loop);
 }
 
-/* ---- Collecting tasks ---- */
+/* ---- Corking ---- */
 
 #define LONG_NS (20000 * MS)
 
 static struct {
     struct pawli_loop *loop;
     struct pawli_task tasks[32];
-    int64_t collect_until_ns;
     int n_announced;
     int n_run;
 } burst;
@@ -127,20 +126,12 @@ static void count_announcement(void *arg)
     burst.n_announced++;
 }
 
-static void collect_three(void *arg)
-{
-    (void)arg;
-    pawli_loop_collect_tasks(burst.loop, 3, burst.collect_until_ns);
-}
-
-static void begin_burst(int64_t collect_ns)
+static void begin_burst(int64_t cork_ns)
 {
     memset(&burst, 0, sizeof burst);
-    burst.collect_until_ns = pawli_boot_ns() + collect_ns;
     assert_int_equal(pawli_loop_new(&burst.loop), 0);
     pawli_loop_on_post(burst.loop, count_announcement, NULL);
-    pawli_loop_on_flush(burst.loop, collect_three, NULL);
-    pawli_loop_work(burst.loop);
+    pawli_loop_cork(burst.loop, pawli_boot_ns() + cork_ns, false);
 }
 
 static void post_tasks(size_t from, size_t to)
@@ -162,26 +153,10 @@ static void end_burst(int n_tasks)
     pawli_loop_free(burst.loop);
 }
 
-static void collected_tasks_are_due_once_there_are_enough(void **state)
-{
-    (void)state;
-    begin_burst(LONG_NS);
-    post_tasks(0, 2);
-    assert_int_equal(burst.n_announced, 0);
-    post_tasks(2, 3);
-    assert_int_equal(burst.n_announced, 1);
-    end_burst(3);
-}
-
-static void a_lone_task_runs_when_the_collection_or_the_cork_ends(void **state)
+static void a_lone_task_runs_when_the_cork_ends(void **state)
 {
     (void)state;
     begin_burst(20 * MS);
-    post_tasks(0, 1);
-    end_burst(1);
-
-    begin_burst(0);
-    pawli_loop_cork(burst.loop, pawli_boot_ns() + 20 * MS, false);
     post_tasks(0, 1);
     end_burst(1);
 }
@@ -189,26 +164,23 @@ static void a_lone_task_runs_when_the_collection_or_the_cork_ends(void **state)
 static void corked_tasks_are_due_when_uncorked_or_many(void **state)
 {
     (void)state;
-    begin_burst(0);
-    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS, false);
+    begin_burst(LONG_NS);
     post_tasks(0, 1);
     assert_int_equal(burst.n_announced, 0);
     pawli_loop_cork(burst.loop, 0, false);
     assert_int_equal(burst.n_announced, 1);
     end_burst(1);
 
-    begin_burst(0);
-    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS, false);
+    begin_burst(LONG_NS);
     post_tasks(0, 32);
     assert_int_equal(burst.n_announced, 1);
     end_burst(32);
 }
 
-static void an_urgent_task_is_due_despite_a_collection_and_a_cork(void **state)
+static void an_urgent_task_is_due_despite_a_cork(void **state)
 {
     (void)state;
     begin_burst(LONG_NS);
-    pawli_loop_cork(burst.loop, pawli_boot_ns() + LONG_NS, false);
     burst.tasks[0].is_urgent = true;
     post_tasks(0, 1);
     assert_int_equal(burst.n_announced, 1);
@@ -216,7 +188,7 @@ static void an_urgent_task_is_due_despite_a_collection_and_a_cork(void **state)
     assert_int_equal(burst.n_run, 1);
 
     post_tasks(1, 2);
-    assert_int_equal(burst.n_announced, 1); /* later tasks are collected again */
+    assert_int_equal(burst.n_announced, 1); /* the cork holds later tasks back again */
     burst.tasks[2].is_urgent = true;
     post_tasks(2, 3);
     end_burst(3);
@@ -297,10 +269,9 @@ int main(void)
         cmocka_unit_test(timer_set_during_flush_wakes_the_loop),
         cmocka_unit_test(a_loop_whose_descriptors_were_closed_does_not_spin),
         cmocka_unit_test(removing_watches_in_a_callback_skips_no_other),
-        cmocka_unit_test(collected_tasks_are_due_once_there_are_enough),
-        cmocka_unit_test(a_lone_task_runs_when_the_collection_or_the_cork_ends),
+        cmocka_unit_test(a_lone_task_runs_when_the_cork_ends),
         cmocka_unit_test(corked_tasks_are_due_when_uncorked_or_many),
-        cmocka_unit_test(an_urgent_task_is_due_despite_a_collection_and_a_cork),
+        cmocka_unit_test(an_urgent_task_is_due_despite_a_cork),
         cmocka_unit_test(borrower_runs_the_task_and_the_sleeper_serves_what_it_leaves),
     };
 

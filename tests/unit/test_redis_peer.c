@@ -419,45 +419,6 @@ static void acquire_does_not_overtake_a_release_that_waits_for_its_batch(void **
     assert_true(release.req.call.end_offset < acquire.req.call.end_offset);
 }
 
-/* Returns whether a task that is posted now would wait for further ones. */
-static bool collects_tasks(void)
-{
-    struct pawli_task task = { 0 };
-    bool is_due;
-
-    pawli_loop_work(fx.loop);
-    pawli_loop_post(fx.loop, &task);
-    is_due = pawli_loop_has_due_tasks(fx.loop);
-    pawli_loop_cancel(fx.loop, &task);
-    return !is_due;
-}
-
-static void requests_are_collected_only_for_a_busy_server(void **state)
-{
-    static struct call calls[8];
-    static const struct {
-        size_t n_in_flight;
-        int64_t round_trip_ms; /* the shortest one has taken 10 ms */
-        int64_t age_ms;        /* of the oldest call; negative, so that this test can be slow */
-        bool collects;
-    } rows[] = {
-        { 8, 30, -60000, true },  { 0, 30, -60000, false }, { 7, 30, -60000, false },
-        { 8, 15, -60000, false }, { 8, 30, 3, false },
-    };
-
-    (void)state;
-    for (size_t i = 0; i < N_OF(rows); i++) {
-        open_ready();
-        for (size_t n = 0; n < rows[i].n_in_flight; n++)
-            submit(&calls[n], PAWLI_OP_ACQUIRE, ID3);
-        pawli_node_flush(fx.node);
-        fx.node->pipeline.shortest_round_trip_ns = 10 * MS;
-        fx.node->pipeline.round_trip_ns = rows[i].round_trip_ms * MS;
-        calls[0].req.call.sent_ns = pawli_boot_ns() - rows[i].age_ms * MS;
-        assert_int_equal(collects_tasks(), rows[i].collects);
-    }
-}
-
 static void late_reply_sets_the_window_to_its_safe_size(void **state)
 {
     (void)state;
@@ -676,7 +637,6 @@ int main(void)
         TEST(one_grant_is_no_reply_to_a_batch),
         TEST(only_releases_of_one_lock_share_a_command),
         TEST(acquire_does_not_overtake_a_release_that_waits_for_its_batch),
-        TEST(requests_are_collected_only_for_a_busy_server),
         TEST(late_reply_sets_the_window_to_its_safe_size),
         TEST(partly_written_request_was_not_executed),
         TEST(unwritten_request_was_not_executed),

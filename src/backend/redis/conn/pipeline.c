@@ -25,12 +25,6 @@
 #define SLOWEST_CALL_MS 10
 /* The most calls in one batch. This bounds the time for which one script blocks the server. */
 #define BATCH_MAX 32
-/* New requests are collected only while this many calls are in flight, so that a few callers never
- * wait for each other. */
-#define BUSY_CALLS 8
-/* New requests are collected only while the oldest call in flight is younger than this, so that a
- * server that hangs delays neither them nor the requests for other servers. */
-#define COLLECT_NS (2 * PAWLI_NS_PER_MS)
 
 static struct pawli_pipeline_call *call_of(struct pawli_list *link)
 {
@@ -183,22 +177,10 @@ void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipelin
     send_queued(pipeline, false);
 }
 
-/* Returns true if a new call would only wait behind those in flight. Their number alone does not
- * show that, because many calls are in flight to a distant server even if it is idle. The time by
- * which a round trip exceeds the shortest one was spent waiting. */
-static bool is_busy(const struct pawli_pipeline *pipeline)
-{
-    return pipeline->n_in_flight >= BUSY_CALLS &&
-           pipeline->round_trip_ns / 2 > pipeline->shortest_round_trip_ns;
-}
-
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline)
 {
     send_queued(pipeline, true);
     pawli_conn_flush(&pipeline->conn);
-    if (is_busy(pipeline))
-        pawli_loop_collect_tasks(pipeline->conn.config->loop, MIN(pipeline->n_in_flight, BATCH_MAX),
-                                 call_of(pipeline->in_flight.next)->sent_ns + COLLECT_NS);
 }
 
 void pawli_pipeline_set_paused(struct pawli_pipeline *pipeline, bool paused)
@@ -259,7 +241,6 @@ static void adapt_window(struct pawli_pipeline *pipeline, int64_t sent_ns)
     bool is_full = pipeline->n_in_flight >= pipeline->window;
 
     pipeline->round_trip_ns = rtt_ns;
-    pipeline->shortest_round_trip_ns = MIN(pipeline->shortest_round_trip_ns, rtt_ns);
     if (rtt_ns > timeout_ns / 4)
         pipeline->window = safe_window(pipeline);
     else if (is_full && pipeline->window < growth_limit)
@@ -312,7 +293,6 @@ static void on_state(struct pawli_conn *conn, int code)
      * during the reconnect. */
     pipeline->on_state(pipeline, code);
     if (conn->state == PAWLI_CONN_READY) {
-        pipeline->shortest_round_trip_ns = PAWLI_NEVER;
         pipeline->window = WINDOW_INITIAL;
         send_queued(pipeline, false);
     }

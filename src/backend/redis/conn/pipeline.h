@@ -83,8 +83,7 @@ struct pawli_pipeline {
      * in flight. Higher priorities may exceed the limit. 0 while disconnected. */
     size_t window;
     bool paused;
-    int64_t round_trip_ns;          /* how long the most recent reply took */
-    int64_t shortest_round_trip_ns; /* on this connection */
+    int64_t round_trip_ns; /* how long the most recent reply took */
 };
 
 /* Initializes @pipeline, which must be zeroed. To connect, pass its conn to pawli_conn_start(). */
@@ -100,8 +99,7 @@ void pawli_pipeline_submit(struct pawli_pipeline *pipeline, struct pawli_pipelin
                            enum pawli_priority priority);
 /* Pauses or resumes sending. While the pipeline is paused, submitted calls stay queued. */
 void pawli_pipeline_set_paused(struct pawli_pipeline *pipeline, bool paused);
-/* Writes the commands that were submitted in this loop iteration. While the server is busy, lets
- * the loop collect the next requests, which cost both sides much less in a large batch. */
+/* Writes the commands that were submitted in this loop iteration. */
 void pawli_pipeline_flush(struct pawli_pipeline *pipeline);
 /* Cancels a call that has not been sent, without calling its callbacks. Returns false, and changes
  * nothing, if the server may already have received it. */
