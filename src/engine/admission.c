@@ -205,7 +205,7 @@ static int64_t next_probe_ns(const struct pawli_local_queue *queue)
 }
 
 /* Sets the queue's timer for admitting the next waiter or querying the store. Waiters are admitted
- * only from this timer, so that their callbacks never run inside a call from handle.c. */
+ * only from this timer, so that their callbacks never run inside a call from acquire.c. */
 static void schedule_queue_timer(struct pawli_local_queue *queue)
 {
     if (queue->n_deferred > 0)

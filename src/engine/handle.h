@@ -1,6 +1,6 @@
 /* The handle (struct pawl_lock) that an acquire returns to the application. It has one part for
- * each of its lock names. It acquires and releases the parts through the backend, and combines
- * their results and events. docs/engine.md has a diagram, and invariants.h the rules. */
+ * each of its lock names, and combines their results and events. acquire.h creates it, and
+ * release.h ends it. docs/architecture.md has a diagram, and invariants.h the rules. */
 #ifndef PAWLI_ENGINE_HANDLE_H
 #define PAWLI_ENGINE_HANDLE_H
 
@@ -90,26 +90,10 @@ struct pawl_lock {
     struct pawli_part *parts[];
 };
 
-/* Creates a handle and prepares its acquire_op. The caller gets one reference to each. @opts must
- * come from pawli_lock_options_read(). On failure, returns an error and sets the error detail. */
-int pawli_handle_new(struct pawl_client *client, const char *const *names, size_t n_names,
-                     const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
 struct pawl_lock *pawli_handle_ref(struct pawl_lock *lock);
 void pawli_handle_unref(struct pawl_lock *lock);
 /* Checks that a public call may use @lock, as pawli_client_check() does for a client. */
 int pawli_handle_check(const struct pawl_lock *lock);
-/* Returns the latest time at which the acquire of this name ends, or PAWLI_NEVER: its wait timeout,
- * or the time limit of one full attempt if that is later. */
-int64_t pawli_part_result_deadline_ns(const struct pawli_part *part);
-
-/* Marks the handle as released, and returns the operation that releases it, or with @detach leaves
- * it to expire. The caller must start that operation. Returns NULL if the handle was already
- * released or detached. */
-struct pawli_operation *pawli_handle_release_op(struct pawl_lock *lock, bool detach);
-/* Stops renewing the lock and leaves it in the store, for another process to release. Fails with
- * PAWL_ENOTSUP if this client has another handle with the same name and owner. Blocks, and sets the
- * error detail. */
-int pawli_handle_detach_alone(struct pawl_lock *lock);
 
 /* Implements pawl_lock_keep(). */
 void pawli_handle_keep(struct pawl_lock *lock);
@@ -121,22 +105,12 @@ int pawli_handle_set_short_hold(struct pawl_lock *lock, bool is_short);
 /* Implements pawl_reject(). */
 void pawli_handles_reject(struct pawl_client *client, const struct pawli_name *name,
                           uint64_t token);
-/* Requests one name of a multi-key acquire. The whole acquire can succeed or fail before this call
- * returns. */
-void pawli_part_request(struct pawli_part *part);
-/* Releases one name of a multi-key acquire, or cancels its request, so that the name can be
- * requested again later. If that fails for lack of resources, the whole acquire ends with the
- * error. */
-void pawli_handle_abandon_part(struct pawl_lock *lock, size_t index);
-
-/* Extends the time limits of pending acquires while a slow login, begun at @began_ns, makes
- * progress. They need time for the rest of the login and then for their own requests. */
-void pawli_handles_allow_for_login(struct pawl_client *client, int64_t began_ns);
-/* Begins closing the client: cancels all acquires, and releases or detaches all handles.
- * client->close_op finishes when the backend has completed that work. */
-void pawli_handles_drain(struct pawl_client *client);
-/* Makes the backend forget the locks that are still held, without releasing them. A store can be
- * closed only when it has no held locks. */
-void pawli_handles_detach_remaining(struct pawl_client *client);
+/* Returns whether the name has been granted. */
+bool pawli_part_is_held(const struct pawli_part *part);
+/* Forwards an event for one of the handle's names to the application, if it changes the state of
+ * the whole handle. For example, only the first name that is lost causes PAWL_EVENT_LOST. */
+void pawli_part_notify(struct pawli_part *part, enum pawl_event event, int result);
+/* Makes the descriptor of pawl_lock_fd() readable, if there is one. */
+void pawli_handle_signal_fd(struct pawl_lock *lock);
 
 #endif

@@ -9,6 +9,7 @@
 
 #include "core/lease_fsm.h"
 #include "core/lock_name.h"
+#include "engine/acquire.h"
 #include "engine/admission.h"
 #include "engine/context.h"
 #include "engine/handle.h"

@@ -11,6 +11,7 @@
 
 #include "backend/backend.h"
 #include "core/multi_key_fsm.h"
+#include "engine/acquire.h"
 #include "engine/admission.h"
 #include "engine/context.h"
 #include "engine/handle.h"

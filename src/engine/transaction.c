@@ -17,6 +17,7 @@
 #include "engine/handle.h"
 #include "engine/lease.h"
 #include "engine/operation.h"
+#include "engine/release.h"
 #include "engine/turn.h"
 #include "net/loop.h"
 #include "platform/libc.h"
