@@ -2,6 +2,7 @@
 
 import ast
 import graphlib
+import importlib.util
 import os
 import re
 import subprocess
@@ -35,27 +36,16 @@ BUILT_ON = {
     "zookeeper": "ordered",
     "redlock": "redis",
 }
-# The modules of the Python binding, lowest first. A module may import only from lower layers, so
-# there can be no cycle.
+# The subpackages and modules of the Python binding, lowest first. A module may import from its own
+# layer and the lower ones, but not in a cycle.
 PYTHON_LAYERS = [
-    {"_native"},
-    {"_collector", "_errors"},
-    {"_green", "_http", "_options", "_records", "_refusal", "_task", "_values", "_waiters"},
-    {"_assertion", "_calls", "_loop_watch", "_statements", "_unflushed"},
-    {"_arguments", "_awaiting", "_references", "_transaction"},
-    {"_credentials", "_flow", "_lazy", "_names", "_owner", "_usage"},
-    {"_atomic", "_connection", "_sqlalchemy"},
-    {"_enclosing", "_sqlalchemy_events"},
+    {"_errors", "_native", "_options", "_owner", "_records"},
+    {"_callers", "_connection", "_names"},
+    {"_transactions"},
     {"_hold"},
-    {"_request"},
-    {"_frameworks"},
-    {"_block", "_routes"},
-    {"_loans", "_registered"},
-    {"_handle", "_keeping"},
-    {"_decorator", "_reentry"},
-    {"_fence", "_lock"},
-    {"_client"},
-    {"__init__"},
+    {"_web"},
+    {"_blocks"},
+    {"__init__", "_client", "_decorator", "_fence", "_handle", "_lock"},
     {"asgi", "django", "opentelemetry"},
 ]
 PROGRAMS = {"cli", "dashboard", "examples", "support"}
@@ -157,28 +147,44 @@ def check_script(path, text):
             yield f"{path}:{number}: the name of a Redis command must be a literal"
 
 
-def imported_names(node):
-    """The absolute names that a syntax node of the Python binding imports."""
-    if isinstance(node, ast.Import):
-        return [alias.name for alias in node.names]
-    if isinstance(node, ast.ImportFrom):
-        source = ".".join(filter(None, ["pawl" if node.level else None, node.module]))
-        return [f"pawl.{alias.name}" for alias in node.names] if source == "pawl" else [source]
-    return []
-
-
-def check_python_module(path, text):
-    """Yield the upward imports of a module of the binding, also those in functions or for types."""
-    levels = {module: level for level, layer in enumerate(PYTHON_LAYERS) for module in layer}
-    module = path.removeprefix("bindings/python/pawl/").removesuffix(".py")
-    if module not in levels:
-        yield f"{path}: not listed in PYTHON_LAYERS of tools/check_source.py"
-        return
+def python_imports(module, text):
+    """Yield the line and the absolute name of each import, also in functions or for types."""
+    package = module.rpartition(".")[0]
     for node in ast.walk(ast.parse(text)):
-        for name in imported_names(node):
-            package, _, used = name.partition(".")
-            if package == "pawl" and levels.get(used, levels["__init__"]) >= levels[module]:
-                yield f"{path}:{node.lineno}: this layer must not import {name}"
+        if isinstance(node, ast.Import):
+            yield from ((node.lineno, alias.name) for alias in node.names)
+        elif isinstance(node, ast.ImportFrom):
+            source = importlib.util.resolve_name("." * node.level + (node.module or ""), package)
+            yield from ((node.lineno, f"{source}.{alias.name}") for alias in node.names)
+
+
+def check_python_package(sources):
+    """Yield the upward imports and an import cycle of the binding, given its {path: text}."""
+    levels = {part: level for level, layer in enumerate(PYTHON_LAYERS) for part in layer}
+    paths = {
+        path.removeprefix("bindings/python/").removesuffix(".py").replace("/", "."): path
+        for path in sources
+    }
+    graph = {module: set() for module in paths}
+    for module, path in paths.items():
+        level = levels.get(module.split(".")[1])
+        if level is None:
+            yield f"{path}: not listed in PYTHON_LAYERS of tools/check_source.py"
+            continue
+        for line, name in python_imports(module, sources[path]):
+            if name.split(".")[0] != "pawl":
+                continue
+            part = next(filter(levels.__contains__, name.split(".")[1:2]), "__init__")
+            if levels[part] > level:
+                yield f"{path}:{line}: this layer must not import {name}"
+            # The name is a module, or a member of a module or of a package.
+            parent = name.rpartition(".")[0]
+            candidates = (name, f"{name}.__init__", parent, f"{parent}.__init__")
+            graph[module].update([each for each in candidates if each in paths][:1])
+    try:
+        graphlib.TopologicalSorter(graph).prepare()
+    except graphlib.CycleError as error:
+        yield "import cycle: " + " -> ".join(reversed(error.args[1]))
 
 
 def find_cycles(objects):

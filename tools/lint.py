@@ -74,8 +74,9 @@ def rules():
         yield from check_source.check_file(path, Path(path).read_text("utf-8"))
     for path in files("src/*.lua", "src/*.[ch]"):
         yield from check_source.check_script(path, Path(path).read_text("utf-8"))
-    for path in files("bindings/python/pawl/*.py"):
-        yield from check_source.check_python_module(path, Path(path).read_text("utf-8"))
+    yield from check_source.check_python_package(
+        {path: Path(path).read_text("utf-8") for path in files("bindings/python/pawl/*.py")}
+    )
     sources = files(
         "src/*.c", "cli/*.c", "support/*.c", ":!src/platform/windows", ":!src/platform/darwin"
     )
@@ -132,8 +133,9 @@ def ruff_format(rewrite=False):
 
 
 def ruff_check():
-    """Check for errors only. This is the check that also covers the exempt files."""
-    return run_ruff("check", "--select=E9,F", "--per-file-ignores=tests/*:F401", *files("*.py"))
+    """Check for errors, and for uses of private members. This also covers the exempt files."""
+    errors = run_ruff("check", "--select=E9,F", "--per-file-ignores=tests/*:F401", *files("*.py"))
+    return errors + run_ruff("check", "--select=SLF001", *files("bindings/python/pawl/*.py"))
 
 
 def ruff_new():

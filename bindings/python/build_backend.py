@@ -56,7 +56,7 @@ def read_files(root, *patterns):
 
 
 def package_files():
-    return read_files(HERE, "pawl/*.py", "pawl/py.typed")
+    return read_files(HERE, "pawl/**/*.py", "pawl/py.typed")
 
 
 def metadata(license_expression, license_files, dynamic=()):

@@ -9,25 +9,28 @@ import time
 from collections.abc import Callable
 
 from . import _native as native
-from ._connection import Connector
-from ._enclosing import own_transactions
+from ._connection.connector import Connector
+from ._connection.waiters import SIGNAL_CHECK_S
 from ._errors import AccessDenied, LockLost, StoreError, UsageError, check, logger
 from ._hold import Settings
 from ._lock import Lock
-from ._names import Name, NameFunction, encode_name, to_text
 from ._options import (
     DEFAULT,
     DEFAULT_WAIT_S,
     TIMEOUT,
     Duration,
+    Name,
+    NameFunction,
     encode,
+    encode_name,
     lock_options,
     lock_times,
+    to_text,
 )
 from ._owner import Owner
 from ._records import Credentials, Event, LockInfo, Report, Stats, read_lock_info, read_report
-from ._sqlalchemy import check_option
-from ._waiters import SIGNAL_CHECK_S
+from ._transactions.enclosing import own_transactions
+from ._transactions.sqlalchemy.transactions import check_option
 
 
 class Client(native.Unpicklable):
@@ -125,8 +128,8 @@ class Client(native.Unpicklable):
                 lease, unless you call Handle.extend().
             reentrant: With False, this acquire waits even if an enclosing block or pawl.owner()
                 holds the lock, and nested code cannot re-enter the lock that it gets, except with
-                `owner`. A request or transaction still re-enters a lock that it has kept
-                from an ended block, and calls of acquire_for_transaction() share their locks.
+                `owner`. A request or transaction still re-enters a lock that it holds
+                after the block has ended, and calls of acquire_for_transaction() share locks.
             label: A description that operators see with the lock: at most 96 bytes of UTF-8,
                 without control characters. It is ignored if the acquire uses an existing owner,
                 as in a re-entry or inside pawl.owner().
@@ -178,15 +181,13 @@ class Client(native.Unpicklable):
             AccessDenied: The store rejected the credentials.
             StoreError: The store was not usable within the timeout.
         """
-        connection = self._connector.connection()
         deadline = time.monotonic() + TIMEOUT.to_ms(timeout) / 1000
         # Wait in short steps, because Ctrl-C cannot interrupt a call into libpawl.
         while True:
             step_ms = round(min(max(deadline - time.monotonic(), 0), SIGNAL_CHECK_S) * 1000)
             try:
-                return connection.blocking(
-                    lambda: check(connection.call(native.client_ready, step_ms))
-                )
+                self._request((), native.client_ready, step_ms)
+                return
             except StoreError as error:
                 if isinstance(error, AccessDenied) or step_ms == 0:
                     raise
@@ -269,16 +270,16 @@ class Client(native.Unpicklable):
         if token is not None and not 0 < token < 2**53:
             raise UsageError(f"token={token}: must be 1 to 2**53 - 1")
         name = to_text(name)
-        holders = [
-            handle
-            for handle in self._connector.connection().list_handles()
-            if name in handle.names and handle._pointer and token in (None, handle.token_for(name))
+        holds = [
+            hold
+            for hold in self._connector.connection().list_handles()
+            if name in hold.names and hold.pointer and token in (None, hold.token_for(name))
         ]
         flags = (native.FORCE_NOW if now else 0) | (native.FORCE_FOREIGN if foreign else 0)
         if not self._request((name,), native.force_release, encode_name(name), token or 0, flags):
             return False
-        for handle in holders:
-            handle._on_loss(native.ELOST_REVOKED)
+        for hold in holds:
+            hold.on_loss(native.ELOST_REVOKED)
         return True
 
     def release_detached(self, text: str) -> bool:
@@ -316,12 +317,8 @@ class Client(native.Unpicklable):
         # acquire of its own, so subtract those.
         repeated = connection.repeated_tries.copy()
         values = connection.read_stats()
-        return Stats(
-            **{
-                field.name: getattr(values, field.name) - repeated[field.name]
-                for field in dataclasses.fields(Stats)
-            }
-        )
+        names = (field.name for field in dataclasses.fields(Stats))
+        return Stats(*(getattr(values, name) - repeated[name] for name in names))
 
     def close(self) -> None:
         """Fail all pending acquires and disconnect. This also happens after all atexit hooks.
@@ -343,10 +340,8 @@ class Client(native.Unpicklable):
 
     def _close_after_transaction(self) -> bool:
         for transaction in own_transactions():
-            if any(
-                hold._settings.connector is self._connector and not hold._released
-                for hold in transaction.holds
-            ):
+            unreleased = (hold for hold in transaction.holds if not hold.is_released)
+            if any(hold.settings.connector is self._connector for hold in unreleased):
                 transaction.at_end.insert(0, self.close)
                 return True
         return False

@@ -38,7 +38,6 @@ class LockLost(Error):
     """
 
     reason: str = ""
-    _has_stopped_commit = False  # pawl has rolled back a transaction for this loss
 
 
 class StoreError(Error):
@@ -75,6 +74,8 @@ LOSS_REASONS = {
     native.ENOTHELD: "released",
     native.ECLOSED: "closed",
 }
+_BY_RESULT = {native.EBUSY: LockBusy, native.ENAME: InvalidLockName}
+_BY_CLASS = {native.CLASS_USAGE: UsageError, native.CLASS_DENIED: AccessDenied}
 MAX_HOLD_ADVICE = "for longer work, raise max_hold in lock() or in the Client"
 
 
@@ -106,6 +107,26 @@ def loss(result: int, names: tuple[str, ...], max_hold_ms: int = 0, cause: str =
     return error
 
 
+def rejection(names: tuple[str, ...], cause: str) -> LockLost:
+    """Create the LockLost exception for a holder that a database has rejected."""
+    error = LockLost(f"{describe(names)}: lost: {cause}")
+    error.names, error.reason = names, "fenced"
+    return error
+
+
+def add_hint(error: Error, hint: str) -> None:
+    error.args = (f"{error}. {hint}",)
+
+
+def mark_stopped_commit(error: LockLost) -> None:
+    """Record that pawl has rolled back a transaction for this loss."""
+    vars(error)["_has_stopped_commit"] = True
+
+
+def has_stopped_commit(error: LockLost) -> bool:
+    return "_has_stopped_commit" in vars(error)
+
+
 def error_for(result: int, names: tuple[str, ...] = (), saved_detail: bytes | None = None) -> Error:
     """Create the exception for the result of a failed libpawl call.
 
@@ -116,16 +137,8 @@ def error_for(result: int, names: tuple[str, ...] = (), saved_detail: bytes | No
         return loss(result, names)
     raw_detail = native.error_detail() if saved_detail is None else saved_detail
     detail = raw_detail.decode(errors="replace") if result != native.ECLOSED else ""
-    result_class = native.result_class(result)
-    error: Error
-    if result == native.EBUSY:
-        error = LockBusy()
-    elif result_class == native.CLASS_USAGE:
-        error = InvalidLockName() if result == native.ENAME else UsageError()
-    elif result_class == native.CLASS_DENIED:
-        error = AccessDenied()
-    else:
-        error = StoreError()
+    kind = _BY_CLASS.get(native.result_class(result), StoreError)
+    error = _BY_RESULT.get(result, kind)()
     _set_details(error, result, names, detail)
     return error
 
@@ -133,3 +146,13 @@ def error_for(result: int, names: tuple[str, ...] = (), saved_detail: bytes | No
 def check(result: int, names: tuple[str, ...] = ()) -> None:
     if result != native.OK:
         raise error_for(result, names)
+
+
+def log_late_loss(error: LockLost) -> None:
+    """Log a loss whose work has already ended.
+
+    An exception could undo nothing then, and would only make the caller repeat the work.
+    """
+    risk = ". Its work has ended, and may have overlapped with the work of another holder"
+    extra = {"lock_names": error.names, "lock_event": "lost"}
+    logger.error("%s%s", error, "" if has_stopped_commit(error) else risk, extra=extra)

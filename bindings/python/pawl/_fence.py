@@ -5,10 +5,10 @@ import re
 from typing import Any, Literal, Protocol
 
 from . import _native as native
-from ._enclosing import refuse_commits
-from ._errors import LockLost, UsageError, describe
-from ._handle import Handle
-from ._names import encode_name
+from ._errors import LockLost, UsageError, describe, rejection
+from ._handle import Handle, hold_of
+from ._options import encode_name
+from ._transactions.enclosing import refuse_commits
 
 Dialect = Literal["sqlite", "postgresql", "mysql"]
 
@@ -109,7 +109,8 @@ class Fence:
     def __init__(
         self, handle: Handle, resource: str | None = None, *, dialect: Dialect | None = None
     ) -> None:
-        if handle._settings.options.mode != native.MODE_EXCLUSIVE:
+        self._hold = hold_of(handle)
+        if self._hold.settings.options.mode != native.MODE_EXCLUSIVE:
             raise UsageError(
                 f"{describe(handle.names)}: only an exclusive lock can fence, because "
                 "other holders run concurrently"
@@ -117,7 +118,7 @@ class Fence:
         self._handle, self._dialect = handle, dialect
         self._resource = handle.name if resource is None else resource
         name = self._resource if self._resource in handle.names else handle.name
-        owner = native.lock_name_owner(handle._pointer, encode_name(name)).decode()
+        owner = native.lock_name_owner(self._hold.pointer, encode_name(name)).decode()
         self._parameters = (self._resource, handle.token_for(name), owner)
 
     @staticmethod
@@ -166,14 +167,11 @@ class Fence:
             raise self._rejection()
         # After a rejection, the database can still accept another resource or another transaction.
         # That work would commit, and then be reported as failed.
-        if (lost := self._handle._find_loss()) and lost.reason == "fenced":
-            raise refuse_commits(lost, self._handle)
+        if (lost := self._hold.find_loss()) and lost.reason == "fenced":
+            raise refuse_commits(lost, self._hold)
 
     def _rejection(self) -> LockLost:
-        error = LockLost(
-            f"{describe(self._handle.names)}: lost: this holder does not have the "
-            f"latest claim on {self._resource!r}"
-        )
-        error.names, error.reason = self._handle.names, "fenced"
-        self._handle._reject(error)
-        return refuse_commits(error, self._handle)
+        cause = f"this holder does not have the latest claim on {self._resource!r}"
+        error = rejection(self._hold.names, cause)
+        self._hold.reject(error)
+        return refuse_commits(error, self._hold)

@@ -4,23 +4,21 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ctypes
-import weakref
 from collections.abc import Iterator
 from typing import cast
 
 from . import _native as native
-from . import _assertion, _request
-from ._block import Block, BlockManager, TransactionBlock, enclosing_blocks
-from ._collector import request_collection
-from ._enclosing import refuse_commits
+from ._blocks.block import Block, TransactionBlock, enclosing_blocks
+from ._blocks.manager import BlockManager
 from ._errors import LOSS_REASONS, LockLost, StoreError, UsageError, check, describe, loss
 from ._hold import Hold
-from ._names import to_text
-from ._options import LEASE, Duration
+from ._options import LEASE, Duration, Name, to_text
+from ._owner import Owner
+from ._transactions import assertion
+from ._transactions.enclosing import refuse_commits
 
 
-class Handle(Hold, BlockManager["Handle"]):
+class Handle(BlockManager["Handle"]):
     """An acquired lock. Thread-safe.
 
     Release it with release(), or use `with handle:` or `async with handle:`, which work like the
@@ -30,13 +28,17 @@ class Handle(Hold, BlockManager["Handle"]):
         names: The names of the lock.
     """
 
+    def __init__(self, hold: Hold) -> None:
+        self.names = hold.names
+        self._hold = hold
+
     @property
     def name(self) -> str:
         """The lock's name.
 
         For a multi-key lock, it is the first name in bytewise order, to which `token` belongs.
         """
-        return to_text(native.lock_name(self._pointer))
+        return to_text(native.lock_name(self._hold.pointer))
 
     @property
     def token(self) -> int:
@@ -45,24 +47,36 @@ class Handle(Hold, BlockManager["Handle"]):
         A database can use it to reject the writes of an earlier holder. A re-entry has the same
         token as the outer acquire.
         """
-        return int(native.lock_token(self._pointer))
+        return int(native.lock_token(self._hold.pointer))
+
+    def token_for(self, name: Name) -> int:
+        """The fencing token of one name of a multi-key lock. Raises KeyError for other names."""
+        return self._hold.token_for(name)
+
+    @property
+    def owner(self) -> Owner:
+        """The identity that holds the lock.
+
+        Pass it to Client.lock() to re-enter the lock from another task, thread or process.
+        """
+        return self._hold.owner
 
     @property
     def hold_count(self) -> int:
         """How many times the owner holds the lock: 1, plus 1 for each open re-entry."""
-        return int(native.lock_hold_count(self._pointer))
+        return int(native.lock_hold_count(self._hold.pointer))
 
     @property
     def lease(self) -> float:
         """The effective lease in seconds, which the store may have rounded or capped."""
-        return int(native.lock_lease_ms(self._pointer)) / 1000
+        return int(native.lock_lease_ms(self._hold.pointer)) / 1000
 
     @property
     def remaining(self) -> float:
         """For how many seconds the lock stays held even if every further renewal fails."""
-        if self._losses and self._losses[0].reason != "max_hold":
+        if self._hold.losses and self._hold.losses[0].reason != "max_hold":
             return 0
-        return int(native.lock_remaining_ms(self._pointer)) / 1000
+        return int(native.lock_remaining_ms(self._hold.pointer)) / 1000
 
     @property
     def held(self) -> bool:
@@ -71,8 +85,29 @@ class Handle(Hold, BlockManager["Handle"]):
         This does not contact the store, so it can still be true for a lock that was deleted there
         since the last renewal. It is false after release(), even while a transaction keeps the lock.
         """
-        is_wanted = not self._is_kept and not self._losses
-        return is_wanted and native.lock_check(self._pointer) == native.OK
+        is_wanted = not self._hold.is_kept and not self._hold.losses
+        return is_wanted and native.lock_check(self._hold.pointer) == native.OK
+
+    def release(self) -> None:
+        """Release this hold. Repeating the call does nothing.
+
+        An exclusive lock under which a transaction of Django or SQLAlchemy has worked stays held
+        until that transaction has ended, unless it was created with outlast_transaction=False.
+
+        If the store does not confirm the release, it is retried in the background, and logged if
+        that fails too.
+
+        Raises:
+            LockLost: The lock was lost, or reached its maximum hold time, before the release.
+        """
+        self._hold.release()
+
+    async def release_async(self) -> None:
+        """Like release(), without blocking the event loop.
+
+        If the task is canceled, the release still continues in the background.
+        """
+        await self._hold.await_release(self._hold.start_release())
 
     def check(self) -> None:
         """Raise an exception unless the lock is held, or kept by a transaction. Sends no request.
@@ -82,8 +117,8 @@ class Handle(Hold, BlockManager["Handle"]):
             StoreError: The lock may have expired early, for example after a clock jump, and the
                 store has not yet confirmed that it is still held.
         """
-        self._raise_if_lost()
-        self._raise_unless_ok(native.lock_check(self._pointer))
+        self._hold.raise_if_lost()
+        self._raise_unless_ok(native.lock_check(self._hold.pointer))
 
     def assert_held(self, cursor: object) -> None:
         """Check inside a PostgreSQL transaction that the lock is still held.
@@ -107,41 +142,39 @@ class Handle(Hold, BlockManager["Handle"]):
         """
         try:
             with self._asserting() as sql:
-                _assertion.run(cursor, sql)
+                assertion.run(cursor, sql)
         except LockLost as error:
             # A failed check alone proves no loss. A transaction whose snapshot is older than the
             # grant fails too, and its retry can succeed.
-            if error.reason == "fenced":
-                if self._connection.blocking(self._has_ended_in_store):
-                    self._reject(error)
+            if error.reason == "fenced" and self._hold.has_ended_in_store():
+                self._hold.reject(error)
             raise
 
     async def assert_held_async(self, connection: object) -> None:
         """Like assert_held(), for an asynchronous connection of psycopg, asyncpg or SQLAlchemy."""
         try:
             with self._asserting() as sql:
-                await _assertion.run_async(connection, sql)
+                await assertion.run_async(connection, sql)
         except LockLost as error:
-            if error.reason == "fenced":
-                if await self._has_ended_in_store_async():
-                    self._reject(error)
+            if error.reason == "fenced" and await self._hold.has_ended_in_store_async():
+                self._hold.reject(error)
             raise
 
     @contextlib.contextmanager
     def _asserting(self) -> Iterator[str]:
-        sql = _assertion.assert_sql(self._pointer, self.names)
+        sql = assertion.assert_sql(self._hold.pointer, self.names)
         # After the maximum hold time, the lock stays in the database for a grace period, so the SQL
         # check would pass. Raise now. Otherwise the work would commit, and only then be reported as
         # failed.
-        self._raise_if_lost()
-        if (result := native.lock_check(self._pointer)) != native.EUNCONFIRMED:
+        self._hold.raise_if_lost()
+        if (result := native.lock_check(self._hold.pointer)) != native.EUNCONFIRMED:
             self._raise_unless_ok(result)
         try:
             yield sql
         except Exception as error:
-            if translated := _assertion.translate(error, self.names):
+            if translated := assertion.translate(error, self.names):
                 if isinstance(translated, LockLost):
-                    refuse_commits(translated, self)
+                    refuse_commits(translated, self._hold)
                 raise translated from error
             raise
 
@@ -154,10 +187,10 @@ class Handle(Hold, BlockManager["Handle"]):
                 long the lock is still held.
         """
         lease_ms = LEASE.to_ms(lease)
-        self._raise_if_lost()
+        self._hold.raise_if_lost()
         with self._checking_afterwards():
-            self._connection.blocking(
-                lambda: self._raise_unless_ok(native.lock_extend(self._pointer, lease_ms))
+            self._hold.connection.blocking(
+                lambda: self._raise_unless_ok(native.lock_extend(self._hold.pointer, lease_ms))
             )
 
     async def extend_async(self, lease: Duration) -> None:
@@ -183,68 +216,28 @@ class Handle(Hold, BlockManager["Handle"]):
         state = "held" if self.held else "not held"
         return f"<pawl.Handle of {describe(self.names)}, token {self.token}, {state}>"
 
-    def _acquire_for(self, block: Block) -> Handle:
-        if self._has_ended:
+    def _hold_for(self, is_sync_block: bool) -> Hold:
+        if self._hold.has_ended:
             raise loss(native.ENOTHELD, self.names)
-        if not self._is_first("_entered"):
+        if not self._hold.is_first("_entered"):
             raise UsageError(f"{describe(self.names)}: only one block can use a handle")
-        block.hold = self
+        return self._hold
+
+    def _acquire(self, hold: Hold, block: Block | None) -> Handle:
         return self
 
-    def _block_without_enter(self) -> Block:
-        """Return a block that lets __exit__ release this handle without a call of __enter__.
-
-        ExitStack.push(handle) uses a handle that way.
-        """
-        block = Block(self)
-        block.hold = self
-        return block
-
-    def _end_acquire(self) -> None:
-        super()._end_acquire()
-        if request := _request.current.get():
-            request.add(self)
-
-    def _on_long_hold(self) -> None:
-        """Drop pawl's own reference, so that a finalizer runs if the program has none either."""
-        if not self._is_first("_long_hold_seen"):  # the event can repeat
-            return
-        self.__class__, connection = _WatchedHandle, self._connection
-        needed = self._pointer, self._settings.connector
-        connection.weak_handles[self._id] = weakref.ref(self), needed
-        if not connection.handles.pop(self._id, None):  # it was released meanwhile
-            connection.forget(self._id)
-        request_collection()
-
-    def _detach(self) -> str:
-        """Give up the handle without releasing its lock. Return the text for release_detached().
-
-        This frees the native lock, so no other thread may be using the handle.
-        """
-        text = ctypes.create_string_buffer(native.DETACHED_SIZE)
-        address, self._pointer.value = self._pointer.value, None
-        try:
-            if result := native.lock_detach(address, text, len(text)):
-                self._pointer.value = address
-                check(result, self.names)
-        finally:
-            self._abandon()
-        return text.value.decode()
+    def _hold_without_enter(self) -> Hold:
+        """ExitStack.push(handle) calls __exit__ without __enter__, to release the handle."""
+        return self._hold
 
     def _raise_unless_ok(self, result: int) -> None:
         if result in LOSS_REASONS:
-            raise refuse_commits(self._loss(result), self)
+            raise refuse_commits(self._hold.loss_for(result), self._hold)
         check(result, self.names)
 
 
-class _WatchedHandle(Handle):
-    """Other handles have no finalizer, which would swallow the exception of a signal handler."""
-
-    def __del__(self) -> None:
-        # After `if lock.try_acquire(): work()`, the work still needs the grace period and on_lost.
-        if self._connection.weak_handles.pop(self._id, None) is not None:
-            self._connection.handles[self._id] = self
-            native.lock_set_short_hold(self._pointer, 1)
+def hold_of(handle: Handle) -> Hold:
+    return handle._hold  # noqa: SLF001
 
 
 def current_handle() -> Handle:
@@ -258,5 +251,5 @@ def current_handle() -> Handle:
     """
     for block in enclosing_blocks():
         if not isinstance(block, TransactionBlock):
-            return cast(Handle, block.hold)
+            return cast(Handle, block.handle)
     raise UsageError("current_handle() needs an enclosing `with` block or decorated function")

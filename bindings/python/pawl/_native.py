@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple, NoReturn, TypeAlias
 
-OK, EXPIRING, EINVAL, ENAME, EFORKED, ECLOSED = 0, 2, -1, -4, -6, -7
+OK, EXPIRING, EINVAL, ENAME, ECLOSED = 0, 2, -1, -4, -7
 BUSY_DETAIL = "it was not released in time; retry later, or allow a longer wait"
 EBUSY, ENOTHELD, ENOTLOCKED, EUNCONFIRMED = -100, -102, -103, -104
 ELOST_TAKEN, ELOST_EXPIRED, ELOST_UNREACHABLE, ELOST_MAX_HOLD, ELOST_REVOKED = range(-110, -115, -1)
@@ -36,21 +36,9 @@ KIND_PAWL = 0
 FORCE_NOW, FORCE_FOREIGN = 1, 2
 DIAGNOSE_PRODUCTION = 2
 LOG_ERROR = 1
-(
-    LOG_KIND_STORE,
-    LOG_KIND_CONNECTED,
-    LOG_KIND_CREDENTIALS,
-    LOG_KIND_LINES_DROPPED,
-    LOG_KIND_LEASE_SHORTENED,
-    LOG_KIND_RENEWAL,
-    LOG_KIND_LOCK_LOST,
-    LOG_KIND_RELEASE_UNCONFIRMED,
-    LOG_KIND_LEFT_TO_EXPIRE,
-    LOG_KIND_MAX_HOLD_NEAR,
-    LOG_KIND_MAX_HOLD_LOST,
-    LOG_KIND_PRIVATE_FOLDER,
-    LOG_KIND_LONG_HOLD,
-) = range(1, 14)
+_LOG_KINDS = """store connected credentials lines_dropped lease_shortened renewal lock_lost
+    release_unconfirmed left_to_expire max_hold_near max_hold_lost private_folder long_hold"""
+LOG_KINDS = dict(enumerate(_LOG_KINDS.split(), 1))
 SQL_SQLITE, SQL_POSTGRESQL, SQL_MYSQL = 0, 1, 2
 SQL_TABLE, SQL_CLAIM, SQL_CHECK = 0, 1, 2
 FOREVER, NO_WAIT, UNLIMITED, NO_GRACE = -1, -2, -1, -2

@@ -1,13 +1,16 @@
-"""Validates options and converts them for libpawl. Errors use Python's option names and seconds."""
+"""Validates names and options, and converts them for libpawl. Errors use Python's terms."""
 
 import functools
 import math
+from collections.abc import Callable, Iterable
 from datetime import timedelta
 from typing import Any, NamedTuple
 
 from . import _native as native
-from ._errors import UsageError
+from ._errors import InvalidLockName, UsageError
 
+Name = str | bytes
+NameFunction = Callable[..., Name | Iterable[Name] | None]
 Duration = float | timedelta
 DEFAULT_WAIT_S = 5
 
@@ -118,3 +121,25 @@ def encode(what: str, text: str) -> bytes:
     if "\0" in text:
         raise UsageError(f"{what}: must not contain NUL")
     return text.encode(errors="surrogateescape")
+
+
+def to_text(name: Name) -> str:
+    """Return a lock name as str. Bytes that are not UTF-8 become surrogates, as in file names."""
+    return name.decode(errors="surrogateescape") if isinstance(name, bytes) else name
+
+
+def encode_name(name: str) -> bytes:
+    """Encode a lock name for libpawl, and reject NUL and invalid Unicode.
+
+    libpawl checks all other rules for names. But it takes C strings, and would silently lock only
+    the part before a NUL.
+    """
+    if not isinstance(name, str):
+        raise TypeError(f"lock name: must be a str, not {type(name).__name__}")
+    if "\0" in name:
+        raise InvalidLockName("lock name: must not contain NUL")
+    try:
+        return name.encode(errors="surrogateescape")
+    except UnicodeEncodeError:
+        # The name has a lone surrogate, which a client can send in JSON.
+        raise InvalidLockName(f"lock name {name!r}: must be valid Unicode") from None

@@ -31,7 +31,7 @@ class Owner:
     def parse(cls, text: str) -> "Owner":
         """Recreate an owner from str(owner), or from the PAWL_OWNER that `pawl run` sets."""
         parsed = cls.__new__(cls)
-        parsed._set_text(text)
+        parsed._set_text(text)  # noqa: SLF001
         return parsed
 
     def _set_text(self, text: str) -> None:
@@ -61,6 +61,10 @@ class Owner:
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self).parse, (self._text,)
+
+
+def pointer_of(owner: Owner) -> native.OwnerPointer:
+    return owner._pointer  # noqa: SLF001
 
 
 class _Scope:

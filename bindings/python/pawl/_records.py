@@ -9,8 +9,8 @@ from . import _native as native
 from ._errors import Error
 
 EventKind = Literal["acquired", "busy", "canceled", "error", "lost", "released"]
-# Severity and HolderState must keep the order of their enums in pawl_admin.h, because libpawl's
-# values are used as indexes into them.
+# These three must keep the order of their enums in libpawl, whose values are indexes into them.
+_MODES = ("exclusive", "shared", "semaphore")
 Severity = Literal["ok", "info", "skipped", "warn", "fail"]
 HolderState = Literal[
     "healthy",
@@ -232,14 +232,9 @@ def _seconds(ms: int) -> float | None:
 def read_lock_info(info: native.LockInfo) -> LockInfo:
     holders = (pointer.contents for pointer in info.holders[: info.holders_len])
     waiters = (pointer.contents for pointer in info.waiters[: info.waiters_len])
-    modes = {
-        native.MODE_EXCLUSIVE: "exclusive",
-        native.MODE_SHARED: "shared",
-        native.MODE_SEMAPHORE: "semaphore",
-    }
     return LockInfo(
         name=ctypes.string_at(info.name, info.name_len).decode(errors="surrogateescape"),
-        mode=modes[info.mode],
+        mode=_MODES[info.mode],
         limit=info.limit or None,
         foreign=info.kind != native.KIND_PAWL,
         holders=tuple(
@@ -267,21 +262,12 @@ def read_lock_info(info: native.LockInfo) -> LockInfo:
 
 
 def read_report(report: native.Report) -> Report:
-    findings = sorted(
-        (pointer.contents for pointer in report.findings[: report.n_findings]),
-        key=lambda one: -int(one.severity),
-    )
     severities = get_args(Severity)
-    return Report(
-        severities[report.worst],
-        tuple(
-            Finding(
-                severities[one.severity],
-                one.id.decode(),
-                one.server.decode(),
-                one.message.decode(),
-                one.fix.decode(),
-            )
-            for one in findings
-        ),
+    raw = (pointer.contents for pointer in report.findings[: report.n_findings])
+    findings = (
+        Finding(
+            severities[one.severity], *map(bytes.decode, (one.id, one.server, one.message, one.fix))
+        )
+        for one in sorted(raw, key=lambda one: -int(one.severity))
     )
+    return Report(severities[report.worst], tuple(findings))

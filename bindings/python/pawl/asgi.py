@@ -5,11 +5,10 @@ import inspect
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
-from . import _request
-from ._errors import Error, LockLost, UsageError
-from ._frameworks import FASTAPI_REPLACEMENT
-from ._hold import logging_late_loss
-from ._http import CONTENT_TYPE, HANDLED, Body, response_body
+from ._errors import Error, LockLost, UsageError, has_stopped_commit, log_late_loss
+from ._web.frameworks import FASTAPI_REPLACEMENT
+from ._web.http import CONTENT_TYPE, HANDLED, Body, response_body
+from ._web.request import RequestScope
 
 __all__ = ["ErrorMiddleware"]
 
@@ -36,11 +35,11 @@ class ErrorMiddleware:
     async def __call__(self, scope: Any, receive: Any, send: Any) -> None:
         if scope["type"] != "http":
             return await self.app(scope, receive, send)
-        request = _request.RequestScope(lambda function, _: _refuse_endpoint(self, scope, function))
+        request = RequestScope(lambda function, _: _refuse_endpoint(self, scope, function))
         response = _Response(scope, request, send)
         try:
             try:
-                with _request.entered(request):
+                with request.entered():
                     await self.app(scope, receive, response.send)
                 # The application has caught the LockLost from send(), but has not sent an error
                 # response.
@@ -48,7 +47,7 @@ class ErrorMiddleware:
                     raise response.loss
             except LockLost as lost:
                 # A dependency commits after the endpoint has produced its successful response.
-                if lost._has_stopped_commit:
+                if has_stopped_commit(lost):
                     response.withdraw()
                 raise
             finally:
@@ -61,8 +60,9 @@ class ErrorMiddleware:
             if response.has_ended:
                 # The response is complete, so only log a lost lock. An exception would make the
                 # server close the connection, which may already carry the client's next request.
-                with logging_late_loss():
+                if not isinstance(raised, LockLost):
                     raise
+                log_late_loss(raised)
             elif response.has_started or not isinstance(error, HANDLED):
                 raise
             else:
@@ -73,7 +73,7 @@ def _refuse_endpoint(app: Any, scope: Any, function: Callable[..., Any]) -> bool
     """Raise UsageError if the function with the lock decorator is an endpoint.
 
     Its lock would be released before a dependency or middleware commits. For any other function
-    return False, which means that the request does not keep its lock.
+    return False, which means that its lock is not scoped to the request.
     """
     # Starlette's router sets scope["endpoint"]. If an inner middleware has copied the scope, that
     # key is missing here, so search all routes of the application instead.
@@ -121,7 +121,7 @@ class _Response:
     _late_flush: asyncio.Task[None] | None = None
     _is_overdue = False  # _late_flush has begun to send
 
-    def __init__(self, scope: Any, request: _request.RequestScope, send: Any) -> None:
+    def __init__(self, scope: Any, request: RequestScope, send: Any) -> None:
         self._scope, self._request, self._send = scope, request, send
         self._queue: list[Any] = []
 
@@ -208,11 +208,6 @@ class _Response:
             self._queue.append(start)
 
     async def send_error(self, error: Error) -> None:
-        await self._send(
-            {
-                "type": "http.response.start",
-                "status": error.http_status,
-                "headers": [(b"content-type", CONTENT_TYPE.encode())],
-            }
-        )
+        status, headers = error.http_status, [(b"content-type", CONTENT_TYPE.encode())]
+        await self._send({"type": "http.response.start", "status": status, "headers": headers})
         await self._send({"type": "http.response.body", "body": response_body(error)})

@@ -13,14 +13,13 @@ from django.db.transaction import get_connection  # type: ignore
 from django.http import HttpResponse  # type: ignore
 from django.utils.deprecation import MiddlewareMixin  # type: ignore
 
-from . import _request
-from ._atomic import open_transaction, open_transactions
-from ._enclosing import refuse_commits
 from ._errors import LockLost, UsageError
 from ._handle import Handle
-from ._http import CONTENT_TYPE, HANDLED, Body, response_body
-from ._lock import Lock
-from ._request import RequestScope
+from ._lock import Lock, acquire_until_end
+from ._transactions.django import open_transaction
+from ._transactions.enclosing import refuse_commits
+from ._web.http import CONTENT_TYPE, HANDLED, Body, response_body
+from ._web.request import RequestScope, current_scope
 
 __all__ = ["ErrorMiddleware", "acquire_for_transaction"]
 
@@ -52,11 +51,11 @@ def acquire_for_transaction(lock: Lock, *, using: str | None = None) -> Handle:
             f"{lock!r}: the database {connection.alias!r} has no open transaction. "
             "Call acquire_for_transaction() inside transaction.atomic()"
         )
-    return lock._acquire_until_end_of(transaction)
+    return acquire_until_end(lock, transaction)
 
 
 class ErrorMiddleware(MiddlewareMixin):  # type: ignore
-    """Keeps a decorated view's lock until the request ends, and responds to lock errors.
+    """Holds a decorated view's lock until the request ends, and responds to lock errors.
 
     Add "pawl.django.ErrorMiddleware" to MIDDLEWARE, above any middleware that commits. It supports
     synchronous and async views. The status is the exception's http_status. A loss that is found
@@ -78,7 +77,7 @@ class ErrorMiddleware(MiddlewareMixin):  # type: ignore
             return self._call_async(request)
         scope = _new_scope(request)
         try:
-            with _request.entered(scope):
+            with scope.entered():
                 response = self.get_response(request)
         except BaseException:
             scope.close()
@@ -91,7 +90,7 @@ class ErrorMiddleware(MiddlewareMixin):  # type: ignore
     async def _call_async(self, request: Any) -> Any:
         scope = _new_scope(request)
         try:
-            with _request.entered(scope):
+            with scope.entered():
                 response = await self.get_response(request)
         except BaseException:
             # A disconnect cancels this task, but a synchronous view keeps running and commits. So
@@ -107,8 +106,8 @@ class ErrorMiddleware(MiddlewareMixin):  # type: ignore
     def _find_transactions(self, *arguments: object) -> Any:
         # Django calls this on the thread of the synchronous middleware, even for an async view. Only
         # that thread can find the transactions that such middleware has opened.
-        if scope := _request.current.get():
-            scope.around_view = open_transactions()
+        if scope := current_scope.get():
+            scope.on_view_start()
         return self._own_process_view(*arguments)
 
     def process_exception(self, request: object, exception: Exception) -> HttpResponse | None:
@@ -122,7 +121,7 @@ class ErrorMiddleware(MiddlewareMixin):  # type: ignore
 
 
 def _new_scope(request: object) -> RequestScope:
-    """Create the scope of a request, which keeps the locks of decorated views until it ends.
+    """Create the scope of a request, which holds the locks of decorated views until it ends.
 
     A function counts as a view if one of its first two arguments is the request, or Django REST
     framework's wrapper of it.
@@ -147,7 +146,7 @@ def _is_chunked(request: Any) -> bool:
 
 
 def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any:
-    """Keep the request's locks until a streaming response has been sent, and return the response.
+    """Hold the request's locks until a streaming response has been sent, and return the response.
 
     The server reads the stream only after the middleware has returned, so the middleware cannot
     release the locks itself.
@@ -157,7 +156,7 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
     )
 
     held_back: list[bytes] = []
-    stream_closers = list(response._resource_closers)
+    stream_closers = list(response._resource_closers)  # noqa: SLF001
 
     def ready_after(chunk: bytes) -> list[bytes]:
         """Return the chunks that may be sent while the request holds its locks."""
@@ -178,7 +177,7 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
         # only once, and ignore its exceptions.
         for close in stream_closers:
             with contextlib.suppress(Exception):
-                response._resource_closers.remove(close)
+                response._resource_closers.remove(close)  # noqa: SLF001
                 close()
         scope.close()
 
@@ -187,7 +186,7 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
     def chunks(content: Iterator[bytes]) -> Iterator[bytes]:
         try:
             while True:
-                with _request.entered(scope):
+                with scope.entered():
                     chunk = next(content, None)
                 if chunk is None:
                     break
@@ -203,7 +202,7 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
         failure = None
         try:
             while True:
-                with _request.entered(scope):
+                with scope.entered():
                     chunk = await anext(content, None)
                 if chunk is None:
                     break
@@ -218,7 +217,7 @@ def _close_after_stream(scope: RequestScope, request: Any, response: Any) -> Any
             raise failure
 
     # Without locks, leave the stream unwrapped, so that a FileResponse can still use sendfile.
-    if not scope.keeps_locks:
+    if not scope.has_scoped_locks:
         scope.close()
         return response
     content = response.streaming_content

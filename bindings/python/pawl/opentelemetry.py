@@ -3,11 +3,12 @@
 # opentelemetry-api is optional, so its import needs "type: ignore" only where it is not installed.
 # mypy: no-warn-unused-ignores
 import time
+from functools import partial
 from typing import Any
 
 from opentelemetry import metrics, trace  # type: ignore
 
-from ._connection import count_long_holds
+from ._connection.connector import count_long_holds
 from ._errors import LOSS_REASONS, LockLost, StoreError
 from ._records import Event
 
@@ -29,18 +30,11 @@ class Observer:
     def __init__(self, meter_provider: Any = None, tracer_provider: Any = None) -> None:
         meter = metrics.get_meter("pawl", meter_provider=meter_provider)
         self._tracer = trace.get_tracer("pawl", tracer_provider=tracer_provider)
-        self._wait = meter.create_histogram(
-            "pawl.lock.wait.duration",
-            "s",
-            "Time from the start of an acquire to its result",
-            explicit_bucket_boundaries_advisory=_BUCKETS_S,
+        histogram = partial(meter.create_histogram, explicit_bucket_boundaries_advisory=_BUCKETS_S)
+        self._wait = histogram(
+            "pawl.lock.wait.duration", "s", "Time from the start of an acquire to its result"
         )
-        self._hold = meter.create_histogram(
-            "pawl.lock.hold.duration",
-            "s",
-            "Time from the grant to the release",
-            explicit_bucket_boundaries_advisory=_BUCKETS_S,
-        )
+        self._hold = histogram("pawl.lock.hold.duration", "s", "Time from the grant to the release")
         self._held = meter.create_up_down_counter("pawl.lock.held", "{lock}", "Unreleased holds")
         self._lost = meter.create_counter("pawl.lock.lost", "{lock}", "Lost locks")
         self._failures = meter.create_counter(
@@ -55,7 +49,7 @@ class Observer:
             "Locks without a max_hold that are held for over 180 s, and that others want",
         )
         # Start the counters at zero. Prometheus sees no increase in a series that begins with 1.
-        for reason in (*LOSS_REASONS.values(), "fenced"):
+        for reason in LOSS_REASONS.values():
             self._lost.add(0, {"pawl.loss.reason": reason})
         for error_type in ("timeout", "store"):
             self._failures.add(0, {"error.type": error_type})

@@ -111,14 +111,14 @@ def count_event_descriptors() -> int:
 def test_busy_task_gets_results_without_waiting(nearby: Any, loop: Any) -> None:
     results_in_time = []
 
-    suspend = pawl._waiters.TaskWaiter.__await__
+    suspend = pawl._connection.waiters.TaskWaiter.__await__
 
     def record(waiter: Any) -> Any:
         results_in_time.append(waiter._is_done)
         return suspend(waiter)
 
     deadline = time.monotonic() + HANG_TIMEOUT_S
-    with mock.patch.object(pawl._waiters.TaskWaiter, "__await__", record):
+    with mock.patch.object(pawl._connection.waiters.TaskWaiter, "__await__", record):
         while results_in_time[-6:] != [True] * 6:
             assert time.monotonic() < deadline
             loop.run_until_complete(use(nearby, times=10))
@@ -385,7 +385,7 @@ def test_loops_and_threads_of_one_client_exclude_each_other(client: Any) -> None
 
 @WATCHING_LOOPS
 def test_blocked_loop_delays_no_other_caller(client: Any, loop: Any, monkeypatch: Any) -> None:
-    monkeypatch.setattr(pawl._connection, "_STANDBY_S", 10 * HANG_TIMEOUT_S)
+    monkeypatch.setattr(pawl._connection.connection, "_STANDBY_S", 10 * HANG_TIMEOUT_S)
 
     def acquire() -> None:
         client.lock("k", wait=3).acquire().release()  # a short wait goes through the queue
@@ -436,7 +436,7 @@ def test_closed_loop_does_not_keep_the_lock_that_it_waited_for(
 def test_grant_that_is_canceled_as_its_loop_ends_is_released(
     client: Any, other: Any, redis: Any, loop: Any, monkeypatch: Any
 ) -> None:
-    monkeypatch.setattr(pawl._connection, "_STANDBY_S", 10 * HANG_TIMEOUT_S)
+    monkeypatch.setattr(pawl._connection.connection, "_STANDBY_S", 10 * HANG_TIMEOUT_S)
     acquire = client.lock("k", wait=HANG_TIMEOUT_S).acquire_async()
 
     async def main() -> None:

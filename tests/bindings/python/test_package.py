@@ -31,6 +31,8 @@ def test_declarations_match_the_headers():
         )
         for value, name in enumerate(typing.get_args(names))
     ]
+    facts += [f"PAWL_LOG_KIND_{name.upper()} == {i}" for i, name in native.LOG_KINDS.items()]
+    facts += [f"PAWL_MODE_{name.upper()} == {i}" for i, name in enumerate(pawl._records._MODES)]
     for name in (
         "size",
         "client_options",

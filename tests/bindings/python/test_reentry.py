@@ -473,7 +473,7 @@ def test_chain_of_overlapping_blocks_frees_its_old_handles(client, chain):
     handles, n_alive = weakref.WeakSet(), []
 
     def on_round(number, handle):
-        handles.add(handle)
+        handles.add(handle._hold)
         if number == ROUNDS:
             gc.collect()
             n_alive.append(len(handles))
@@ -483,13 +483,13 @@ def test_chain_of_overlapping_blocks_frees_its_old_handles(client, chain):
     assert n_alive[0] < 10
 
 
-def test_work_started_under_a_kept_lock_stays_background_work_after_an_inner_block(client):
-    from pawl import _request
+def test_work_started_under_a_scoped_lock_stays_background_work_after_an_inner_block(client):
+    from pawl._web.request import RequestScope
 
     view = client.lock("k")
     view._settings = view._settings._replace(guards_endpoint=True)  # as for a Django view
-    request = _request.RequestScope(lambda *_: False)
-    with _request.entered(request), ThreadPoolExecutor(1) as pool:
+    request = RequestScope(lambda *_: False)
+    with request.entered(), ThreadPoolExecutor(1) as pool:
         with view:
             task = contextvars.copy_context()
 
@@ -789,7 +789,7 @@ def test_caller_without_bytecode_can_look_up_exit(client):
     lock = client.lock("k")
     lock.__enter__()
     compiled = mock.Mock(f_code=mock.Mock(co_code=b""), f_lasti=-1)  # as Nuitka's on Python 3.10
-    with mock.patch("pawl._block.sys", _getframe=lambda _: compiled):
+    with mock.patch("pawl._blocks.manager.sys", _getframe=lambda _: compiled):
         leave = lock.__exit__
     leave(None, None, None)
     assert is_free(client, "k")

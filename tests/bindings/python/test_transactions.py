@@ -95,7 +95,7 @@ def test_first_lock_finds_an_open_session_in_any_import_order(imports: tuple[str
 READS = """
 from sqlalchemy import Column, Integer, MetaData, Table, func, literal_column, select, text
 from sqlalchemy.dialects import postgresql
-from pawl._statements import is_read
+from pawl._transactions.sqlalchemy.changes import is_read
 
 items = Table("items", MetaData(), Column("id", Integer))
 reads = [select(items), select(func.count()).select_from(items), select(func.max(items.c.id))]

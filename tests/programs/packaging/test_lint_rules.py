@@ -2,7 +2,7 @@
 
 import pytest
 
-from check_source import check_file, check_python_module, check_script, find_cycles
+from check_source import check_file, check_python_package, check_script, find_cycles
 from commands import SOURCE, run, write
 
 
@@ -49,22 +49,31 @@ def test_rule(path, bad, good, monkeypatch):
 @pytest.mark.parametrize(
     "statement",
     [
-        "from .{} import a, b",
-        "from . import _errors, {} as other",
+        "from ..{} import a",
+        "from .. import _errors, {} as other",
         "import pawl.{}",
         "from pawl import {}",
-        "from pawl.{} import a",
-        "if TYPE_CHECKING: from .{} import a",
-        "def function(): from .{} import a",
+        "from pawl.{}.module import a",
+        "if TYPE_CHECKING: from ..{} import a",
+        "def function(): from ..{} import a",
     ],
 )
-def test_python_module_imports_only_lower_layers(statement):
+def test_python_module_imports_no_higher_layer(statement):
     def problems(used):
-        return list(check_python_module("bindings/python/pawl/_lock.py", statement.format(used)))
+        sources = {"bindings/python/pawl/_web/request.py": statement.format(used)}
+        return list(check_python_package(sources))
 
-    for used in ("django", "_client", "_fence", "Client"):
+    for used in ("django", "_client", "_blocks", "Client"):
         assert len(problems(used)) == 1, used
-    assert not problems("_handle")
+    assert not problems("_transactions")
+
+
+@pytest.mark.parametrize("statement", ["from . import a", "from .a import name"])
+def test_python_modules_of_one_layer_form_no_cycle(statement):
+    first, second = (f"bindings/python/pawl/_web/{name}.py" for name in "ab")
+    assert not list(check_python_package({first: "", second: statement}))
+    [problem] = check_python_package({first: "from . import b", second: statement})
+    assert "cycle" in problem
 
 
 @pytest.mark.parametrize(
@@ -77,7 +86,7 @@ def test_script_names_its_commands_literally(code):
 
 
 def test_python_module_needs_a_layer():
-    assert list(check_python_module("bindings/python/pawl/_new.py", ""))
+    assert list(check_python_package({"bindings/python/pawl/_new/module.py": ""}))
 
 
 def test_files_that_call_each_other_are_a_cycle(tmp_path):

@@ -280,7 +280,7 @@ check("async view that re-enters", reenters_kept_lock, "middleware", ["lost"])
 # Without synchronous middleware below it, pawl's middleware does not leave the event loop to look
 # for transactions. A loss that the view does not catch must still stop their commit.
 with override_settings(MIDDLEWARE=settings.MIDDLEWARE[::-1]):
-    with mock.patch("pawl.django.open_transactions", side_effect=pawl.StoreError):
+    with mock.patch("pawl._web.request.open_transactions", side_effect=pawl.StoreError):
         check(
             "async middleware", async_block(sell), "middleware", ["lost"], async_to_sync(get_async)
         )

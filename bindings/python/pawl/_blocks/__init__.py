@@ -1,0 +1,1 @@
+"""The `with` statement on a lock, and re-entry from the code inside it."""

@@ -1,0 +1,1 @@
+"""Which task or thread is running, and which others wait for it."""

@@ -1,0 +1,1 @@
+"""A libpawl client in this process: its calls, threads, log, forks and exit."""

@@ -1,0 +1,1 @@
+"""The name templates of the lock decorator."""

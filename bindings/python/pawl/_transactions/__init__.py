@@ -1,0 +1,1 @@
+"""The database transactions that keep a lock until their end."""

@@ -1,0 +1,1 @@
+"""Follows the sessions and connections of SQLAlchemy."""

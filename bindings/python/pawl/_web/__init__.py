@@ -1,0 +1,1 @@
+"""The locks of a web request, for pawl.asgi and pawl.django."""
