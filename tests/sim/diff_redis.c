@@ -126,7 +126,7 @@ static const char *const forms[] = {
     "SET k v XX",
     "SET k v PX l",
     "SET k v KEEPTTL",
-    "SET k v KEEPTTL GET",
+    "SET k v PX l GET",
     "GETRANGE k i i",
     "EXISTS k k",
     "DEL k",

@@ -5,10 +5,8 @@
 -- cannot move every counter into the far future.
 local MAX_TOKEN_LEAD = DAY_US
 -- An unused token counter expires after 25 hours. That is safe because a new token is at least the
--- server time in microseconds, which by then is a day above the last token. The extra hour is
--- needed because take_tokens may renew the TTL only once per hour.
-local COUNTER_TTL_MS = 90000000
-local HOUR_US = 3600000000
+-- server time in microseconds, which by then is over a day above the last token.
+local COUNTER_TTL_MS = '90000000'
 
 -- Stores token in the counter key, which then expires COUNTER_TTL_MS after the clock has reached
 -- the token's value. Returns the server's error, if any.
@@ -40,16 +38,13 @@ local function take_tokens(counter, n_tokens, min_token, now_us, now_text)
   local counter_reply
   if redis.REDIS_VERSION_NUM then
     -- The fast path for Redis 7 and later: store the current time as the token, and read the old
-    -- value, in one command. That is enough if the old value is lower and from this hour, so that
-    -- the TTL needs no renewal. Otherwise the code below corrects the counter. min_token can be
-    -- compared as a string, because no valid token has more digits than now_text.
+    -- value, in one command. That is enough if the old value is lower. Otherwise the code below
+    -- corrects the counter. min_token can be compared as a string, because no valid token has more
+    -- digits than now_text.
     local last_text = n_tokens == 1 and now_text or string.format(INTEGER, now_us + n_tokens - 1)
-    counter_reply = redis.pcall('SET', counter, last_text, 'KEEPTTL', 'GET') or '0'
-    local old_counter = tonumber(counter_reply) or 0
-    if old_counter < now_us and old_counter >= now_us - now_us % HOUR_US and
-       min_token <= now_text then
-      return now_text
-    end
+    counter_reply = redis.pcall('SET', counter, last_text, 'PX', COUNTER_TTL_MS, 'GET') or '0'
+    if counter_reply.err then return nil, counter_reply.err end
+    if (tonumber(counter_reply) or 0) < now_us and min_token <= now_text then return now_text end
   else
     counter_reply = redis.pcall('GET', counter) or '0'
   end
