@@ -1,7 +1,7 @@
 # docker build --target packages --output packages .    the NuGet packages and the wheels
 # docker build --tag pawl .                             an image with the programs
 #
-# See docs/containers.md.
+# See docs/install.md.
 
 # Debian 12 or 13.
 ARG DEBIAN_IMAGE=debian:13-slim

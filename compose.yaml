@@ -1,4 +1,4 @@
-# A demonstration: Redis, three order services and the dashboard. See docs/containers.md.
+# A demonstration: Redis, three order services and the dashboard. See docs/install.md.
 #
 #   docker compose up --build
 #   http://127.0.0.1:5000/    the order services

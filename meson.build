@@ -45,7 +45,7 @@ threads_dep = dependency('threads')
 openssl_dep = dependency('openssl')
 if openssl_dep.version().version_compare('< 3.0')
   error('pawl needs OpenSSL 3.0 or later, but found ' + openssl_dep.version() + '.',
-    'Select a newer one with PKG_CONFIG_PATH, or build with Docker: see docs/containers.md.')
+    'Select a newer one with PKG_CONFIG_PATH, or build with Docker: see docs/install.md.')
 endif
 
 inc_public = include_directories('include')

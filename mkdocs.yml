@@ -16,82 +16,47 @@ validation:
 nav:
   - Start | 入门:
       - Overview | 简介: README.md
-      - docs/tutorial.md
-      - docs/tutorial-c.md
       - docs/bindings/dotnet.md
       - docs/bindings/python.md
-      - C | C 语言: docs/guide.md
-      - docs/containers.md
-  - Tasks | 场景:
-      - docs/jobs/duplicate-submission.md
-      - docs/jobs/stock.md
-      - docs/jobs/scheduled-job.md
-      - docs/jobs/leader.md
-      - docs/jobs/message-consumer.md
+      - docs/bindings/c.md
       - docs/cron.md
+      - docs/install.md
+  - Tasks | 场景:
+      - docs/jobs.md
+      - docs/modes.md
       - docs/fencing.md
-      - docs/overload.md
       - docs/migration.md
       - The order service | 订单服务示例: docs/orders.md
-      - Lock modes | 锁模式:
-          - docs/modes/read-write.md
-          - docs/modes/semaphore.md
-          - docs/modes/multi-key.md
-          - docs/modes/minimum-hold.md
-  - .NET guides | .NET 指南:
-      - docs/bindings/dotnet-endpoints.md
-      - docs/bindings/dotnet-names.md
-      - docs/bindings/dotnet-transactions.md
-      - docs/bindings/dotnet-provider.md
-      - docs/bindings/dotnet-reentrancy.md
-      - docs/bindings/dotnet-configuration.md
-      - docs/bindings/dotnet-testing.md
-      - docs/bindings/dotnet-monitoring.md
-      - docs/bindings/dotnet-packages.md
-      - docs/bindings/dotnet-abp.md
   - Stores | 存储:
       - docs/backends/README.md
       - docs/backends/redis.md
-      - docs/backends/sentinel.md
-      - docs/backends/cluster.md
-      - docs/backends/redlock.md
       - docs/backends/postgresql.md
-      - docs/backends/etcd.md
-      - docs/backends/zookeeper.md
-      - docs/backends/file.md
-      - docs/backends/memory.md
+      - docs/backends/others.md
   - Operations | 运维:
-      - docs/production-checklist.md
+      - docs/production.md
       - docs/troubleshooting.md
-      - docs/maintenance.md
       - docs/monitoring.md
-      - docs/dashboard.md
+      - docs/upgrading.md
       - Security | 安全: SECURITY.md
   - Reference | 参考:
       - docs/guarantees.md
       - docs/faults.md
       - docs/urls.md
+      - docs/bindings/dotnet-reference.md
       - .NET API: [api/dotnet/*]
       - Python reference | Python 参考: docs/bindings/python-reference.md
-      - docs/fencing-reference.md
       - api/python.md
       - api/c.md
       - Command line | 命令行: [docs/man/*]
-      - docs/compatibility.md
-      - Platforms | 平台与安装包: docs/platforms.md
-      - Building, versions and ABI | 构建、版本与 ABI: docs/abi.md
       - Benchmarks | 性能测试: docs/benchmarks.md
       - Changelog | 更新日志: CHANGELOG.md
   - Internals | 内部实现:
       - Architecture | 架构: docs/architecture.md
       - Design decisions | 设计决策: docs/decisions.md
-      - The engine | 引擎: docs/engine.md
       - The Redis protocol | Redis 协议: docs/protocol.md
       - The ordered recipe | 有序队列算法: docs/ordered-recipe.md
       - Contributing | 参与开发: CONTRIBUTING.md
-      - Simulator | 模拟器: tests/sim/README.md
-      - Fault injection | 故障注入: tests/faults/README.md
-      - Mutation tests | 变异测试: tests/mutants/README.md
+      - Test tools | 测试工具: tests/README.md
 not_in_nav: |
   /bench/
   /bindings/

@@ -425,7 +425,7 @@ int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
  * PAWL_FIFO_WAITERS of them. With more, the order holds only among the waiters of one client, and
  * the lock alternates between the clients. While waiters keep timing out or being canceled, newer
  * waiters can overtake older ones, but no waiter starves. A store without this capability (Redlock)
- * promises no order. See docs/overload.md. */
+ * promises no order. See docs/modes.md#overload. */
 #define PAWL_CAP_FIFO 0x001u
 #define PAWL_CAP_SHARED 0x002u       /* The store supports PAWL_MODE_SHARED. */
 #define PAWL_CAP_SEMAPHORE 0x004u    /* The store supports PAWL_MODE_SEMAPHORE. */
@@ -633,7 +633,7 @@ typedef void (*pawl_event_cb)(void *arg, struct pawl_lock *lock, enum pawl_event
  * exclusive holds. An upgrade from shared to exclusive fails with PAWL_EUPGRADE.
  *
  * While a name is held as a semaphore, a request with another mode or limit fails with PAWL_EMODE.
- * So does a semaphore request for a name that is held in another mode. See docs/modes/. */
+ * So does a semaphore request for a name that is held in another mode. See docs/modes.md. */
 enum pawl_mode {
     PAWL_MODE_EXCLUSIVE, /* One owner at a time, like a mutex. */
     PAWL_MODE_SHARED,    /* Any number of owners, but no exclusive one. Needs PAWL_CAP_SHARED. */
@@ -1105,7 +1105,7 @@ int pawl_lock_confirm_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg);
  * @param n_names 1 to PAWL_NAMES_MAX.
  * @return As pawl_lock_acquire(). PAWL_EINDETERMINATE also means that one lock was lost while the
  *         call waited for another.
- * @note Thread-safe. Example: docs/modes/multi-key.md.
+ * @note Thread-safe. Example: docs/modes.md#multi-key-locks.
  */
 int pawl_lock_acquire_many(struct pawl_client *client, const char *const *names, size_t n_names,
                            const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
@@ -1271,7 +1271,7 @@ enum pawl_sql_statement {
  * right after it.
  *
  * @return A static string, or NULL for an unknown dialect or statement.
- * @note Thread-safe. Example: docs/fencing-reference.md.
+ * @note Thread-safe. Example: docs/fencing.md#from-c-or-a-shell.
  */
 const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statement statement);
 

@@ -259,7 +259,7 @@ struct pawl_report {
  * @param flags           PAWL_DIAGNOSE_* flags, or 0.
  * @param[out] ret_report Set on success. Free with pawl_report_free().
  * @return PAWL_OK whatever the findings are, or an error if no server could be checked.
- * @note Thread-safe. Checks: docs/production-checklist.md.
+ * @note Thread-safe. Checks: docs/production.md.
  */
 int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report **ret_report);
 

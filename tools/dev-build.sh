@@ -94,7 +94,7 @@ configure()
     fi
     if ! output=$("$meson" setup "$folder" "$top" "$@" 2>&1); then
         printf '%s\n' "$output" >&2
-        fail "configuring $folder failed" "See 'Minimum versions' in docs/abi.md."
+        fail "configuring $folder failed" "See 'Minimum versions' in docs/install.md."
     fi
     echo "$options" >"$folder/dev-options"
 }

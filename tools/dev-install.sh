@@ -138,7 +138,7 @@ check_groups()
     [ -z "$missing" ] ||
         fail "there is no apt. Install these with your package manager, and run ./dev again:
 $missing" "A library counts as installed if pkg-config finds its development files." \
-            "docs/abi.md has the minimum versions, and the commands for Rocky Linux."
+            "docs/install.md has the minimum versions, and the commands for Rocky Linux."
 }
 
 # install_groups GROUP...: see packages.list.

@@ -11,7 +11,7 @@ report_extra_libraries()
     [ -n "$extra" ] || return 0
     say "warning: these packages also need:$extra"
     say "the standard ASP.NET image lacks those libraries. Install them where your application" \
-        "runs, or build self-contained packages with Docker: see docs/containers.md"
+        "runs, or build self-contained packages with Docker: see docs/install.md"
 }
 
 # The library leaves out PostgreSQL and etcd by default. Microsoft's images lack their client

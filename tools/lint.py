@@ -196,7 +196,7 @@ def abi():
         current,
         BUILD / "lib/libpawl.so",
     ) or run("abidiff", "--harmless", ABI_BASELINE, current)
-    return problems and [*problems, f"If docs/abi.md allows this: cp {current} {ABI_BASELINE}"]
+    return problems and [*problems, f"If docs/install.md allows this: cp {current} {ABI_BASELINE}"]
 
 
 def shellcheck():

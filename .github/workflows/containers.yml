@@ -1,4 +1,4 @@
-# Runs the commands of docs/containers.md.
+# Runs the commands of docs/install.md.
 name: Containers
 
 on: workflow_call

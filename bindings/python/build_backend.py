@@ -114,7 +114,7 @@ def check_system():
     if sys.platform != "linux":
         raise SystemExit(
             "pip can compile libpawl only on Linux. Use WSL, or build a wheel with Docker: "
-            "see docs/containers.md."
+            "see docs/install.md."
         )
     # pip itself checks requires-python only after the build.
     if sys.version_info < (3, 10):
@@ -136,7 +136,7 @@ def build_library(build):
     ):
         raise SystemExit(
             "Cannot build libpawl: see Meson's error above. It needs a C compiler, "
-            "pkg-config, hiredis and OpenSSL 3, in the versions that docs/abi.md lists. "
+            "pkg-config, hiredis and OpenSSL 3, in the versions that docs/install.md lists. "
             "If one is missing on Debian or Ubuntu, run: "
             "apt install gcc pkgconf libhiredis-dev libssl-dev"
         )

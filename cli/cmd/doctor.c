@@ -608,7 +608,7 @@ static const struct {
 };
 
 /* The questions that --production asks the user. A test checks that they match
- * docs/production-checklist.md. */
+ * docs/production.md. */
 static const char *const questions[] = {
     N_("Does the resource check fencing tokens? The lock alone does not stop a paused holder."),
     N_("Is the lock released after the transaction commits, never inside it?"),

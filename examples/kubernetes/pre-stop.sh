@@ -2,7 +2,7 @@
 # Run this before you stop a data server of Redis Sentinel or Redis Cluster, for example as a
 # preStop hook. On a primary, it fails over without losing a write. It then waits until a pawl
 # client has proven that, so that the new primary needs no recovery period. On a replica, it does
-# nothing. See docs/maintenance.md.
+# nothing. See docs/production.md.
 #
 #   REDIS_HOST, REDIS_PORT         this server; 127.0.0.1 and 6379
 #   REDISCLI_AUTH                  the password of the data servers

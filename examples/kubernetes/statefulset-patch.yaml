@@ -1,4 +1,4 @@
-# Adds the hook to a StatefulSet of Redis Cluster or Sentinel data servers. See docs/maintenance.md.
+# Adds the hook to a StatefulSet of Redis Cluster or Sentinel data servers. See docs/production.md.
 # Adapt the names of the container and the secret. pre-stop.sh lists the other variables.
 spec:
   # Time for the sentinels or the other nodes to notice a restarted replica.

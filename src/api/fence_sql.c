@@ -1,5 +1,5 @@
 /* The statements that fence a resource in a SQL database. Nothing is run here. The bindings get
- * them from this file, and a test compares docs/fencing-reference.md with it. */
+ * them from this file, and a test compares docs/fencing.md with it. */
 #include <inttypes.h>
 #include <stdarg.h>
 #include <stddef.h>

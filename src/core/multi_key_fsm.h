@@ -10,7 +10,7 @@
  *    one popular name would block many other names.
  * 4. A try, and an acquire that is starving, take their names one by one and ignore rule 3.
  *
- * docs/engine.md, "Multi-key locks", has the reasons and the measurements. */
+ * docs/architecture.md, "Multi-key locks", has the reasons. */
 #ifndef PAWLI_CORE_MULTI_KEY_FSM_H
 #define PAWLI_CORE_MULTI_KEY_FSM_H
 

@@ -3,7 +3,7 @@
  *
  * If an overloaded queue is served in order, its oldest waiter is always about to give up, and the
  * store keeps passing the lock to waiters that have just left. So during an overload a client
- * prefers its newest waiters, and keeps the store's queue short. See docs/overload.md.
+ * prefers its newest waiters, and keeps the store's queue short. See docs/modes.md#overload.
  *
  * A waiter gives up when it times out or is canceled. The time of a cancellation is not known in
  * advance, so these rules use only the ages at which earlier waiters gave up. */

@@ -1,7 +1,7 @@
 /* Admission control: limits how many of a client's acquires of one name wait in the store. Further
  * acquires are deferred: they wait in a local queue, where they cost the store nothing, until they
  * are admitted. Every grant still comes from the store, so nothing here affects mutual exclusion.
- * See docs/overload.md.
+ * See docs/modes.md#overload.
  *
  * All functions run on the event loop. A waiter goes through one of these sequences of states:
  *

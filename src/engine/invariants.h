@@ -1,4 +1,5 @@
-/* The engine's invariants. They refer to four objects, which docs/engine.md shows in a diagram:
+/* The engine's invariants. They refer to four objects, which docs/architecture.md shows in a
+ * diagram:
  * - A handle is what an acquire returns to the application.
  * - A part is one lock name of a handle.
  * - A hold is one acquire in the store. A nested part, which is a re-entry that sent no request,

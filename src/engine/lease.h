@@ -5,7 +5,7 @@
  * re-entered without a request and relies on the hold of another part. A hold is released with the
  * last part that relies on it.
  *
- * docs/engine.md has a diagram, and invariants.h the rules. */
+ * docs/architecture.md has a diagram, and invariants.h the rules. */
 #ifndef PAWLI_ENGINE_LEASE_H
 #define PAWLI_ENGINE_LEASE_H
 
@@ -174,7 +174,7 @@ struct pawli_lease {
      * does not count in the statistics of hold times. */
     bool was_used;
     bool loss_notified;
-    /* What decides the maximum hold time. docs/engine.md, "Kept leases", has the rules.
+    /* What decides the maximum hold time. docs/architecture.md, "Kept leases", has the rules.
      */
     struct {
         int64_t stored_ms; /* the limit that the store knows, or PAWL_UNLIMITED */

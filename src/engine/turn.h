@@ -3,7 +3,7 @@
  * A kept name is still held in the store, so an acquire gets it only by re-entering as the owner
  * that holds it. The store cannot keep such acquires apart, so each must wait for its turn: until
  * the work of all other handles of that owner has ended. transaction.h has the other operations of
- * a transaction, and docs/engine.md the rules. */
+ * a transaction, and docs/architecture.md the rules. */
 #ifndef PAWLI_ENGINE_TURN_H
 #define PAWLI_ENGINE_TURN_H
 

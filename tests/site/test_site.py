@@ -152,9 +152,9 @@ def test_search_matches_a_whole_chinese_term(browser, url, term):
 
 
 def test_language_switch_keeps_the_page(browser, url):
-    browser.get(f"{url}docs/tutorial.html")
+    browser.get(f"{url}docs/bindings/dotnet.html")
     for language, folder in (("zh", "zh/"), ("en", "")):
         link = browser.find_element("css selector", f"a[hreflang={language}]")
         browser.get(link.get_attribute("href"))
-        assert browser.current_url == f"{url}{folder}docs/tutorial.html"
+        assert browser.current_url == f"{url}{folder}docs/bindings/dotnet.html"
         assert browser.title.isascii() == (language == "en")
