@@ -9,7 +9,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/param.h>
-#include <time.h>
 
 #include <pawl.h>
 #include <pawl_admin.h>
@@ -19,6 +18,7 @@
 #include "output/message.h"
 #include "settings.h"
 #include "support/log.h"
+#include "sys/clock.h"
 
 /* The pause after a scan is this many times as long as the scan. While scans take a steady time,
  * they use less than 5 % of the store's time. */
@@ -46,14 +46,6 @@ struct cache {
 static const struct settings *config;
 static struct pawl_client *client;
 static atomic_uint n_changes; /* how often an outage or a refusal has begun or ended */
-
-static int64_t now_ms(void)
-{
-    struct timespec now;
-
-    (void)clock_gettime(CLOCK_BOOTTIME, &now);
-    return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
-}
 
 static enum urgency urgency_of(const struct row *row)
 {
@@ -153,16 +145,16 @@ static int refresh_locks(struct cache *cache)
     int rc = probe_store(&cache->snapshot);
     int64_t duration_ms;
 
-    if (rc < 0 || (cache->snapshot.list != NULL && now_ms() < cache->due_ms))
+    if (rc < 0 || (cache->snapshot.list != NULL && boot_ms() < cache->due_ms))
         return rc;
     clear_snapshot(&cache->snapshot);
-    cache->loaded_ms = now_ms();
+    cache->loaded_ms = boot_ms();
     rc = scan_locks(cache);
     if (rc < 0)
         return rc;
-    duration_ms = cache->snapshot.duration_ms = now_ms() - cache->loaded_ms;
+    duration_ms = cache->snapshot.duration_ms = boot_ms() - cache->loaded_ms;
     cache->pause_ms = MIN(PAUSE_FACTOR * duration_ms, 2 * cache->pause_ms + PAUSE_STEP_MS);
-    cache->due_ms = now_ms() + cache->pause_ms;
+    cache->due_ms = boot_ms() + cache->pause_ms;
     return 0;
 }
 
@@ -185,10 +177,10 @@ static int refresh_report(struct cache *cache)
     const char *denial;
     int rc;
 
-    if (s->report != NULL && now_ms() < cache->due_ms && cache->epoch == store_epoch())
+    if (s->report != NULL && boot_ms() < cache->due_ms && cache->epoch == store_epoch())
         return 0;
     clear_snapshot(s);
-    cache->loaded_ms = now_ms();
+    cache->loaded_ms = boot_ms();
     rc = pawl_diagnose(client, PAWL_DIAGNOSE_READ_ONLY, &s->report);
     denial = rc == PAWL_ENOPERM ? pawl_error_detail() : NULL;
     for (size_t i = 0; rc == PAWL_OK && i < s->report->n_findings; i++) {
@@ -200,7 +192,7 @@ static int refresh_report(struct cache *cache)
             interval_ms = MIN(interval_ms, RECHECK_MS);
     }
     log_denial(cache, "run all store checks", denial);
-    cache->due_ms = now_ms() + interval_ms;
+    cache->due_ms = boot_ms() + interval_ms;
     cache->epoch = store_epoch();
     return rc;
 }
@@ -223,19 +215,19 @@ static void refresh_cache(struct cache *cache)
 {
     struct snapshot *s = &cache->snapshot;
     bool had_failed = s->result < 0;
-    int64_t start_ms = now_ms(), n_refusals = count_refusals(s);
+    int64_t start_ms = boot_ms(), n_refusals = count_refusals(s);
     int rc = cache->refresh(cache);
 
     if (rc < 0) {
         clear_snapshot(s);
         s->result = rc;
-        s->duration_ms = now_ms() - start_ms;
+        s->duration_ms = boot_ms() - start_ms;
         (void)snprintf(s->detail, sizeof s->detail, "%s", pawl_error_detail());
     }
     if (cache == &caches[CACHE_LOCKS] &&
         (had_failed != (rc < 0) || n_refusals != count_refusals(s)))
         n_changes++;
-    cache->next_refresh_ms = now_ms() + config->interval_ms;
+    cache->next_refresh_ms = boot_ms() + config->interval_ms;
 }
 
 const struct snapshot *cache_open(enum cache_kind kind)
@@ -243,10 +235,10 @@ const struct snapshot *cache_open(enum cache_kind kind)
     struct cache *cache = &caches[kind];
 
     pthread_mutex_lock(&cache->mutex);
-    if (now_ms() >= cache->next_refresh_ms)
+    if (boot_ms() >= cache->next_refresh_ms)
         refresh_cache(cache);
-    cache->snapshot.age_ms = now_ms() - cache->loaded_ms;
-    cache->snapshot.next_ms = MAX(cache->due_ms, cache->next_refresh_ms) - now_ms();
+    cache->snapshot.age_ms = boot_ms() - cache->loaded_ms;
+    cache->snapshot.next_ms = MAX(cache->due_ms, cache->next_refresh_ms) - boot_ms();
     return &cache->snapshot;
 }
 

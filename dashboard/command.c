@@ -66,8 +66,7 @@ static const char *find_program(void)
 static void add_option(const char *name, const char *value)
 {
     if (value != NULL)
-        parts.options = format_text("%s --%s%s%s", parts.options, name, value[0] == '-' ? "=" : " ",
-                                    format_shell_word(value));
+        parts.options = append_option(parts.options, name, value);
 }
 
 static void add_path(const char *name, const char *path, const char *folder)

@@ -130,7 +130,8 @@ test_servers()
         export PAWL_REDIS_SERVER="$prefix/bin/${server%=*}"
         (run_pytest "$build" --all backends/redis/test_default_recovery.py \
             backends/redis/test_recovery_evidence.py backends/redis/test_eviction.py \
-            backends/redis/scripts/test_recovery_scripts.py bindings/python/test_kept_holds.py \
+            backends/redis/scripts/test_recovery_scripts.py \
+            bindings/python/test_unattended_holds.py \
             backends/cluster/test_marker_copies.py -m "$marker" "$@") ||
             status=1
     done

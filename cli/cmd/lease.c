@@ -84,13 +84,13 @@ static size_t record_ended(struct hold_histogram *holds, const struct pawl_lock_
 static int sample_hold_times(const char *pattern, int64_t for_ms, int64_t every_ms,
                              struct hold_histogram *holds)
 {
-    int64_t end_ms = boot_ns() / NS_PER_MS + for_ms, left_ms;
+    int64_t end_ms = boot_ms() + for_ms, left_ms;
     struct pawl_client *client = client_open_or_exit();
     struct pawl_lock_list *before = NULL, *after = NULL;
     int rc = pawl_list(client, pattern, 0, 0, &before);
     int code = rc < 0 ? print_list_failure(rc) : EXIT_OK;
 
-    while (before != NULL && (left_ms = end_ms - boot_ns() / NS_PER_MS) > 0) {
+    while (before != NULL && (left_ms = end_ms - boot_ms()) > 0) {
         bool was_failing = rc < 0;
 
         (void)poll(NULL, 0, (int)MIN(left_ms, every_ms));

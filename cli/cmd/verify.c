@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/param.h>
 #include <sys/prctl.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -71,7 +72,7 @@ struct critical_section {
 
 /* The results of all workers for one lock name. */
 struct name_stats {
-    char *name;
+    const char *name;
     size_t n_sections;
     size_t n_failures;
     size_t per_worker[MAX_WORKERS];
@@ -226,8 +227,7 @@ static void tally_section(struct verify *v, const struct critical_section *s)
     t->n_sections++;
     t->per_worker[s->worker]++;
     t->latest_token = s->token;
-    if (s->leave_ns > t->latest_leave_ns)
-        t->latest_leave_ns = s->leave_ns;
+    t->latest_leave_ns = MAX(t->latest_leave_ns, s->leave_ns);
 }
 
 static int count_starved(const struct verify *v, const struct name_stats *t)
@@ -236,7 +236,7 @@ static int count_starved(const struct verify *v, const struct name_stats *t)
     int n_starved = 0;
 
     for (int i = 0; i < v->n_workers; i++)
-        most = t->per_worker[i] > most ? t->per_worker[i] : most;
+        most = MAX(most, t->per_worker[i]);
     for (int i = 0; i < v->n_workers; i++)
         n_starved += t->per_worker[i] * STARVED_RATIO < most;
     return v->is_fair && most >= STARVED_MIN_GRANTS ? n_starved : 0;
@@ -275,7 +275,7 @@ static int64_t mean_handoff_us(const struct name_stats *t)
 
 static void print_timeline(const struct verify *v)
 {
-    size_t n = v->n_sections < TIMELINE_ROWS ? v->n_sections : TIMELINE_ROWS;
+    size_t n = MIN(v->n_sections, TIMELINE_ROWS);
     int64_t start_ns = v->sections[0].enter_ns;
     int64_t span_ns = v->sections[n - 1].leave_ns - start_ns + 1;
 
@@ -390,16 +390,11 @@ static int check_connection(struct verify *v)
 static void choose_names(struct verify *v, const char *name)
 {
     int64_t min_grants_ms = MIN_GRANTS_PER_WORKER * v->n_workers * v->hold_ms;
-    int64_t n_in_time =
-        v->seconds * 1000 / (min_grants_ms > MIN_NAME_MS ? min_grants_ms : MIN_NAME_MS);
+    int64_t n_in_time = v->seconds * 1000 / MAX(min_grants_ms, MIN_NAME_MS);
 
-    do {
-        size_t size = strlen(name) + strlen(suffixes[v->n_names]) + 1;
-        char *text = check_allocation(malloc(size));
-
-        (void)snprintf(text, size, "%s%s", name, suffixes[v->n_names]);
-        v->names[v->n_names++].name = text;
-    } while (store_is_redis() && v->n_names < MAX_NAMES && v->n_names < n_in_time);
+    v->n_names = store_is_redis() ? (int)MAX(MIN(n_in_time, MAX_NAMES), 1) : 1;
+    for (int i = 0; i < v->n_names; i++)
+        v->names[i].name = format_text("%s%s", name, suffixes[i]);
 }
 
 int command_verify(int argc, char **argv)
@@ -425,8 +420,6 @@ int command_verify(int argc, char **argv)
         run_workers(&v);
         rc = check_sections(&v);
     }
-    for (int i = 0; i < v.n_names; i++)
-        free(v.names[i].name);
     free(v.sections);
     return rc;
 }

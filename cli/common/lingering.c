@@ -12,7 +12,7 @@
 
 #include "common/options.h"
 #include "output/format.h"
-#include "output/message.h"
+#include "output/i18n.h"
 #include "sys/byte_lock.h"
 
 /* The note begins like the lock's name, so that the same permissions apply. This much of that name

@@ -16,7 +16,7 @@
 /* A verdict is the diagnosed health of a lock's holder. The values run from the least to the most
  * serious, and are compared to find the worst holder. */
 enum verdict {
-    VERDICT_MIN_HOLD, /* released or expired, but kept for its minimum hold time */
+    VERDICT_MIN_HOLD, /* released or expired, but still in its minimum hold time */
     VERDICT_HEALTHY,
     VERDICT_FIXED,   /* the lease is deliberately not renewed, as after pawl acquire */
     VERDICT_FOREIGN, /* another library holds the lock, so its renewals are unknown */

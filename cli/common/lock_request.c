@@ -137,7 +137,7 @@ void lock_request_close(struct lock_request *request)
 int64_t lock_request_remaining_ms(const struct lock_request *request)
 {
     int64_t wait_ms = request->args->options.wait_ms;
-    int64_t elapsed_ms = boot_ns() / NS_PER_MS - request->started_ms;
+    int64_t elapsed_ms = boot_ms() - request->started_ms;
 
     if (wait_ms == PAWL_FOREVER)
         return PAWL_FOREVER;
@@ -200,7 +200,7 @@ static const char *describe_foreign(const struct pawl_lock_info *info)
 static bool may_retry(const struct lock_request *request)
 {
     return request->needs_competitor && !request->canceled &&
-           boot_ns() / NS_PER_MS < request->started_ms + NOT_READY_MAX_MS;
+           boot_ms() < request->started_ms + NOT_READY_MAX_MS;
 }
 
 /* Returns true if the lock's only holder is this request itself, as after a grant whose reply was
@@ -221,7 +221,7 @@ static void retry_without_competitor(struct lock_request *request)
 
     if (may_retry(request)) {
         request->state = REQUEST_NOT_READY;
-        request->recheck_ms = boot_ns() / NS_PER_MS + jitter_ms;
+        request->recheck_ms = boot_ms() + jitter_ms;
         return;
     }
     request->busy_reason = _("the store does not grant the lock, but shows no other holder");
@@ -280,7 +280,7 @@ static void watch_vote(struct lock_request *request, const struct pawl_lock_info
         request->vote_since_ms -= info->holders[0]->held_ms;
     request->watches_vote = true;
     request->busy_reason = unconfirmed_text(info);
-    request->recheck_ms = boot_ns() / NS_PER_MS + RECHECK_INTERVAL_MS;
+    request->recheck_ms = boot_ms() + RECHECK_INTERVAL_MS;
 }
 
 /* Returns true if the watched holder may have been a job that a retry would repeat. A job keeps its
@@ -288,7 +288,7 @@ static void watch_vote(struct lock_request *request, const struct pawl_lock_info
 static bool may_repeat_job(const struct lock_request *request, int result)
 {
     int64_t min_hold_ms = request->args->options.min_hold_ms;
-    int64_t retry_ms = boot_ns() / NS_PER_MS + RETRY_JITTER_MS;
+    int64_t retry_ms = boot_ms() + RETRY_JITTER_MS;
 
     return request->watches_vote &&
            (is_failure(result) ||
@@ -355,14 +355,14 @@ static bool explain_busy(struct lock_request *request)
     if (!has_detail && !doubts_competitor(request))
         return false;
     request->watches_vote = false;
-    request->vote_since_ms = boot_ns() / NS_PER_MS;
+    request->vote_since_ms = boot_ms();
     return inspect_busy_lock(request) == 0;
 }
 
 static void on_acquire_result(void *arg, int result, struct pawl_lock *lock)
 {
     struct lock_request *request = arg;
-    int64_t now_ms = boot_ns() / NS_PER_MS;
+    int64_t now_ms = boot_ms();
 
     /* After a clock jump or a failover, it is unknown how long a new lock is valid until the store
      * has confirmed it. Wait for that before the job may start. */
@@ -402,7 +402,7 @@ static void wait_for_turn(struct lock_request *request)
                      request->args->display_name);
     request->turn_reported = true;
     request->state = REQUEST_WAITING_FOR_TURN;
-    request->recheck_ms = boot_ns() / NS_PER_MS + TURN_INTERVAL_MS;
+    request->recheck_ms = boot_ms() + TURN_INTERVAL_MS;
 }
 
 /* Acquires the lock as the owner of the enclosing pawl run if that owner still holds it, and
@@ -432,7 +432,7 @@ static void on_owner_checked(void *arg, int result, struct pawl_lock_info *info)
         request->inherited_owner = NULL;
         lock_request_start(request);
     } else if (!holds && is_transient(result) && lock_request_remaining_ms(request) != 0) {
-        request->recheck_ms = boot_ns() / NS_PER_MS + RECHECK_INTERVAL_MS;
+        request->recheck_ms = boot_ms() + RECHECK_INTERVAL_MS;
     } else {
         finish_request(request, result, NULL);
     }
@@ -445,7 +445,7 @@ void lock_request_start(struct lock_request *request)
     int rc;
 
     if (request->started_ms == 0)
-        request->started_ms = boot_ns() / NS_PER_MS;
+        request->started_ms = boot_ms();
     options.wait_ms = lock_request_remaining_ms(request);
     if (options.wait_ms == 0)
         options.wait_ms = PAWL_NO_WAIT;
@@ -566,7 +566,7 @@ static void report_wait(void *arg, int result, struct pawl_lock_info *info)
 
 int lock_request_poll_timeout(const struct lock_request *request)
 {
-    int64_t now_ms = boot_ns() / NS_PER_MS;
+    int64_t now_ms = boot_ms();
     int64_t due_ms = request->wait_reported ? INT64_MAX : request->started_ms + REPORT_AFTER_MS;
 
     if (request->recheck_ms != 0 && request->recheck_ms < due_ms)
@@ -578,7 +578,7 @@ int lock_request_poll_timeout(const struct lock_request *request)
 
 void lock_request_tick(struct lock_request *request)
 {
-    int64_t now_ms = boot_ns() / NS_PER_MS;
+    int64_t now_ms = boot_ms();
 
     if (request->state != REQUEST_IDLE && !request->wait_reported &&
         now_ms >= request->started_ms + REPORT_AFTER_MS) {

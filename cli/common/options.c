@@ -492,7 +492,7 @@ void options_finish(void)
     common_options.client.key_file = buffer_pipe(common_options.client.key_file);
 }
 
-static const char *append_option(const char *line, const char *name, const char *value)
+const char *append_option(const char *line, const char *name, const char *value)
 {
     return format_text("%s --%s%s%s", line, name, value[0] == '-' ? "=" : " ",
                        format_shell_word(value));

@@ -84,6 +84,8 @@ const char *prefix_in_effect(void);
 /* Returns what must stand between a command's options and the lock name @name: " -- " if the name
  * could be taken for an option or a store's address, and otherwise a space. */
 const char *name_separator(const char *name);
+/* Returns @line followed by " --NAME VALUE", with @value quoted for a shell. */
+const char *append_option(const char *line, const char *name, const char *value);
 /* Returns "pawl COMMAND OPTIONS NAME", a shell command for a message to suggest. The options select
  * the same store. A password in the URL is redacted. Call it only after the store has replied. */
 const char *hint_command(const char *command, const char *name);

@@ -54,9 +54,9 @@ static bool has_exited(const struct watched *w)
     return poll(&(struct pollfd){ w->pid_fd, POLLIN, 0 }, 1, 0) > 0;
 }
 
-/* Returns PAWL_OK and the time of the next check, or 0 for none, while the lock can be kept.
+/* Returns PAWL_OK and the time of the next check, or 0 for none, while the lock can stay held.
  * Otherwise returns why it ends. With --no-stop, no time is needed to stop the process, so the
- * lock is kept until it is really lost. */
+ * lock stays held until it is really lost. */
 static int check_lock(struct watched *w, int64_t *ret_next_ns)
 {
     int64_t now_ns = boot_ns();

@@ -32,4 +32,16 @@ void pawli_map_remove(struct pawli_map *map, struct pawli_map_node *node);
 struct pawli_map_node *pawli_map_first(const struct pawli_map *map, uint64_t hash);
 struct pawli_map_node *pawli_map_next(const struct pawli_map_node *node);
 
+/* Loops over the objects in @map that have @hash, declaring @item as the pointer to the current
+ * one. The body must not remove @item. */
+#define FOR_EACH_WITH_HASH(type, item, map, hash, member)                                          \
+    for (type *item = pawli_map_item(pawli_map_first(map, hash), offsetof(type, member));          \
+         (item) != NULL;                                                                           \
+         (item) = pawli_map_item(pawli_map_next(&(item)->member), offsetof(type, member)))
+
+static inline void *pawli_map_item(struct pawli_map_node *node, size_t offset)
+{
+    return node != NULL ? (char *)node - offset : NULL;
+}
+
 #endif

@@ -442,13 +442,13 @@ void pawli_folder_init(struct pawli_folder *folder, const char *path)
                                      .clients = PAWLI_NO_FILE,
                                      .waiter_file = PAWLI_NO_FILE };
     for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++)
-        folder->kept[i].file = PAWLI_NO_FILE;
+        folder->cached[i].file = PAWLI_NO_FILE;
 }
 
 void pawli_folder_destroy(struct pawli_folder *folder)
 {
     for (unsigned i = 0; i < PAWLI_N_BUCKETS; i++)
-        pawli_file_close(&folder->kept[i].file);
+        pawli_file_close(&folder->cached[i].file);
     pawli_file_close(&folder->waiter_file);
     pawli_file_close(&folder->clients);
 }
@@ -766,9 +766,9 @@ static bool read_unlocked(struct pawli_folder *folder, struct pawli_bucket *buck
 void pawli_bucket_set_in_use(struct pawli_folder *folder, unsigned index, bool is_in_use)
 {
     if (is_in_use)
-        folder->kept[index].n_users++;
-    else if (--folder->kept[index].n_users == 0)
-        pawli_file_close(&folder->kept[index].file);
+        folder->cached[index].n_users++;
+    else if (--folder->cached[index].n_users == 0)
+        pawli_file_close(&folder->cached[index].file);
 }
 
 /* Opens bucket->file, or takes the file that is still open if the path still leads to it. Returns
@@ -778,31 +778,31 @@ void pawli_bucket_set_in_use(struct pawli_folder *folder, unsigned index, bool i
  * away or replaced without notice, so the open file must not grant any more locks. */
 static int open_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket)
 {
-    struct pawli_file *kept = &folder->kept[bucket->index].file;
+    struct pawli_file *cached = &folder->cached[bucket->index].file;
     int rc;
 
-    if (is_open(*kept)) {
+    if (is_open(*cached)) {
         rc = explain_result(folder, "open", bucket->name,
-                            pawli_file_check_path(*kept, folder->path, bucket->name));
+                            pawli_file_check_path(*cached, folder->path, bucket->name));
         if (rc == PAWLI_FILE_MISSING && check_root(folder) < 0)
             rc = PAWL_ENOPERM;
         if (rc < 0 && !bucket->access.grants_nothing)
             return rc;
-        if (rc < 0 && pawli_file_is_deleted(*kept))
+        if (rc < 0 && pawli_file_is_deleted(*cached))
             return PAWLI_FILE_MISSING;
         if (rc != PAWLI_FILE_MISSING) {
-            bucket->file = *kept;
+            bucket->file = *cached;
             bucket->is_out_of_reach = rc < 0;
             return 0;
         }
-        pawli_file_close(kept);
+        pawli_file_close(cached);
     }
     rc = check_root(folder);
     if (rc == 0)
         rc = explain_result(folder, "open", bucket->name,
                             pawli_file_open(folder->path, bucket->name, false, &bucket->file));
-    if (rc == 0 && folder->kept[bucket->index].n_users > 0 && pawli_files_may_stay_open())
-        *kept = bucket->file;
+    if (rc == 0 && folder->cached[bucket->index].n_users > 0 && pawli_files_may_stay_open())
+        *cached = bucket->file;
     return rc;
 }
 
@@ -812,7 +812,7 @@ static void request_priority(struct pawli_folder *folder, unsigned index, int64_
 {
     (void)pawli_file_write(folder->clients, index * (int64_t)sizeof until_ns, &until_ns,
                            sizeof until_ns);
-    folder->kept[index].has_priority = until_ns != 0;
+    folder->cached[index].has_priority = until_ns != 0;
 }
 
 static bool must_yield(const struct pawli_folder *folder, unsigned index)
@@ -836,7 +836,7 @@ static int lock_bucket(struct pawli_folder *folder, struct pawli_bucket *bucket)
     bucket->is_locked = rc == 0;
     if (is_urgent && rc == PAWL_EBUSY)
         request_priority(folder, bucket->index, machine_ns(folder) + YIELD_NS);
-    else if (is_urgent && folder->kept[bucket->index].has_priority)
+    else if (is_urgent && folder->cached[bucket->index].has_priority)
         request_priority(folder, bucket->index, 0);
     /* If the file has just been written, the cause is not a stopped process. */
     if (rc == PAWL_EBUSY &&
@@ -889,7 +889,7 @@ int pawli_bucket_finish(struct pawli_folder *folder, struct pawli_bucket *bucket
     }
     if (bucket->is_locked)
         pawli_file_unlock(bucket->file);
-    if (bucket->file.handle != folder->kept[bucket->index].file.handle)
+    if (bucket->file.handle != folder->cached[bucket->index].file.handle)
         pawli_file_close(&bucket->file);
     return result;
 }

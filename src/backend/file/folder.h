@@ -61,7 +61,7 @@ struct pawli_folder {
         struct pawli_file file; /* open between operations if n_users > 0, or PAWLI_NO_FILE */
         unsigned n_users;
         bool has_priority; /* this client has asked the others to leave the bucket alone */
-    } kept[PAWLI_N_BUCKETS];
+    } cached[PAWLI_N_BUCKETS];
 };
 
 /* What an operation on a bucket does. */

@@ -135,12 +135,11 @@ static struct queue *find_queue(struct memory_store *store, const struct pawli_n
     char name[sizeof store->name + PAWL_NAME_MAX + 1];
     size_t len = (size_t)snprintf(name, sizeof name, "%s/%s", store->name, lock->text);
     uint64_t hash = pawli_hash(PAWLI_HASH_START, name, len);
-    struct pawli_map_node *node = pawli_map_first(&table->queues_by_name, hash);
     struct queue *queue;
 
-    for (; node != NULL; node = pawli_map_next(node))
-        if (strcmp(PAWLI_CONTAINER(node, struct queue, node)->name, name) == 0)
-            return PAWLI_CONTAINER(node, struct queue, node);
+    FOR_EACH_WITH_HASH (struct queue, known, &table->queues_by_name, hash, node)
+        if (strcmp(known->name, name) == 0)
+            return known;
     queue = add ? malloc(sizeof *queue + len + 1) : NULL;
     if (queue == NULL || pawli_map_add(&table->queues_by_name, &queue->node, hash) < 0) {
         free(queue);
@@ -160,12 +159,10 @@ static uint64_t hash_item(const struct queue *queue, const char *key)
 
 static struct item *find_item(struct queue *queue, const char *key)
 {
-    struct pawli_map_node *node =
-        queue != NULL ? pawli_map_first(&queue->table->items_by_key, hash_item(queue, key)) : NULL;
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        struct item *item = PAWLI_CONTAINER(node, struct item, node);
-
+    if (queue == NULL)
+        return NULL;
+    FOR_EACH_WITH_HASH (struct item, item, &queue->table->items_by_key, hash_item(queue, key),
+                        node) {
         if (item->queue == queue && strcmp(item->entry.key, key) == 0)
             return item;
     }

@@ -1595,11 +1595,9 @@ static struct contender *find_or_add_contender(struct pawli_ordered_store *store
     if (view == NULL)
         return NULL;
     hash = pawli_hash(view->node.hash, hold->owner, strlen(hold->owner));
-    for (struct pawli_map_node *node = pawli_map_first(&store->by_owner, hash); node != NULL;
-         node = pawli_map_next(node)) {
-        c = PAWLI_CONTAINER(node, struct contender, node);
-        if (c->view == view && strcmp(c->owner, hold->owner) == 0)
-            return c;
+    FOR_EACH_WITH_HASH (struct contender, known, &store->by_owner, hash, node) {
+        if (known->view == view && strcmp(known->owner, hold->owner) == 0)
+            return known;
     }
     c = calloc(1, sizeof *c);
     if (c == NULL || pawli_map_add(&store->by_owner, &c->node, hash) < 0) {

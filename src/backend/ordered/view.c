@@ -157,11 +157,8 @@ static uint64_t hash_key(const char *key)
 
 static struct pawli_ordered_watch *find_watch(const struct pawli_view *view, const char *key)
 {
-    struct pawli_map_node *node = pawli_map_first(&view->watches_by_key, hash_key(key));
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        struct pawli_ordered_watch *watch = PAWLI_CONTAINER(node, struct pawli_ordered_watch, node);
-
+    FOR_EACH_WITH_HASH (struct pawli_ordered_watch, watch, &view->watches_by_key, hash_key(key),
+                        node) {
         if (strcmp(watch->entry.key, key) == 0)
             return watch;
     }
@@ -207,12 +204,8 @@ void pawli_watch_deleted(struct pawli_ordered_watch *watch, const char *key, int
 static struct pawli_view *find_view(const struct pawli_ordered_store *store, const char *name,
                                     size_t len)
 {
-    struct pawli_map_node *node =
-        pawli_map_first(&store->views, pawli_hash(PAWLI_HASH_START, name, len));
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        struct pawli_view *view = PAWLI_CONTAINER(node, struct pawli_view, node);
-
+    FOR_EACH_WITH_HASH (struct pawli_view, view, &store->views,
+                        pawli_hash(PAWLI_HASH_START, name, len), node) {
         if (view->name->len == len && memcmp(view->name->text, name, len) == 0)
             return view;
     }

@@ -18,7 +18,6 @@
 #include "backend/postgresql/protocol.h"
 #include "backend/postgresql/sql.h"
 #include "backend/postgresql/store.h"
-#include "platform/libc.h"
 #include "platform/platform.h"
 #include "util/glob.h"
 #include "util/hex.h"

@@ -13,7 +13,6 @@
 #include "backend/admin.h"
 #include "backend/ordered/recipe.h"
 #include "platform/libc.h"
-#include "util/printable.h"
 #include "util/random.h"
 
 #define SEQUENCE_WIDTH 10

@@ -18,7 +18,6 @@
 #include "backend/redis/lock/store.h"
 #include "backend/redis/node/info.h"
 #include "backend/redis/node/node.h"
-#include "backend/redis/node/preflight.h"
 #include "backend/redis/node/replicas.h"
 #include "backend/redis/node/shards.h"
 #include "backend/redis/protocol/format.h"

@@ -29,7 +29,6 @@
 #include "util/buf.h"
 #include "util/list.h"
 #include "util/printable.h"
-#include "util/random.h"
 #include "util/timers.h"
 
 #define READ_SIZE 16384
@@ -485,8 +484,12 @@ static int dispatch_replies(struct pawli_conn *conn, const char *data, size_t le
     while (rc == 0 && (rc = pawli_replies_next(&conn->replies, &reply)) == 0) {
         if (reply == NULL)
             return 0;
-        rc = conn->state == PAWLI_CONN_READY ? conn->on_reply(conn, reply)
-                                             : on_handshake_reply(conn, reply);
+        if (conn->state != PAWLI_CONN_READY)
+            rc = on_handshake_reply(conn, reply);
+        else if (conn->on_reply != NULL)
+            rc = conn->on_reply(conn, reply);
+        else
+            rc = pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
         freeReplyObject(reply);
         if (rc < 0 || !is_open(conn))
             return rc;

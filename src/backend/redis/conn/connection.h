@@ -109,7 +109,7 @@ struct pawli_conn {
      * or a connection attempt fails. */
     void (*on_state)(struct pawli_conn *conn, int code);
     /* Called for each reply after the handshake. Returns 0, or the result of pawli_conn_error() to
-     * drop the connection. */
+     * drop the connection. NULL if the connection sends only its handshake. */
     int (*on_reply)(struct pawli_conn *conn, const redisReply *reply);
 
     /* The owner may use this group of members directly. */

@@ -9,7 +9,7 @@
 #include <pawl.h>
 
 #include "backend/backend.h"
-#include "backend/redis/lock/keep.h"
+#include "backend/redis/lock/unattended.h"
 #include "backend/redis/lock/store.h"
 #include "backend/redis/node/node.h"
 #include "backend/redis/node/replacement.h"
@@ -30,7 +30,8 @@
 #define PENDING_MAX 2048
 /* More claims than this may need several round trips, so they keep the short wait running. */
 #define FEW_CLAIMS 16
-/* How many kept holds are checked in one call-in period, unless the server asks for claims. */
+/* How many unattended holds are checked in one call-in period, unless the server asks for claims.
+ */
 #define CHECKS_MAX 256
 
 /* One call of call_in.lua, which owns its key and its claims. */
@@ -48,7 +49,7 @@ struct reclaim {
 };
 
 static void on_reply(struct pawli_request *req);
-static void check_kept_holds(struct pawli_redis_store *store);
+static void check_unattended_holds(struct pawli_redis_store *store);
 
 static struct pawli_node *node_of(const struct pawli_redis_store *store,
                                   const struct pawli_key *key)
@@ -149,7 +150,7 @@ static void on_timer(struct pawli_timer *timer)
     struct pawli_call_in *call_in = &store->call_in;
     bool is_unanswered = call_in->awaits_reply;
 
-    check_kept_holds(store);
+    check_unattended_holds(store);
     call_in->awaits_reply = !pawli_list_empty(&call_in->claims);
     if (!call_in->awaits_reply && call_in->is_in_wait)
         call_in_now(store);
@@ -212,8 +213,9 @@ static bool send_reclaim(struct pawli_claim *claim, int64_t ttl_ms, bool is_aske
     if (reclaim == NULL)
         return false;
     reclaim->hold = hold;
-    if (claim->kept != NULL) {
-        reclaim->req = pawli_kept_request(claim->kept, reclaim->holds, on_reclaim_reply);
+    if (claim->unattended != NULL) {
+        reclaim->req =
+            pawli_unattended_request(claim->unattended, reclaim->holds, on_reclaim_reply);
     } else {
         (void)pawli_redis_format_hold(hold, reclaim->holds);
         reclaim->req = pawli_redis_reclaim_request(hold, reclaim->holds, ttl_ms, on_reclaim_reply);
@@ -226,29 +228,29 @@ static bool send_reclaim(struct pawli_claim *claim, int64_t ttl_ms, bool is_aske
     return true;
 }
 
-/* Forgets the kept holds that have ended, and asks the server about those that are due. */
-static void check_kept_holds(struct pawli_redis_store *store)
+/* Forgets the unattended holds that have ended, and asks the server about those that are due. */
+static void check_unattended_holds(struct pawli_redis_store *store)
 {
     struct pawli_list checked;
     size_t n_checked = 0;
 
     pawli_list_init(&checked);
-    FOR_EACH_SAFE (struct pawli_kept_hold, kept, &store->kept, link) {
-        struct pawli_claim *claim = &kept->hold.claim;
+    FOR_EACH_SAFE (struct pawli_unattended_hold, unattended, &store->unattended, link) {
+        struct pawli_claim *claim = &unattended->hold.claim;
         int64_t ttl_ms = remaining_ms(claim);
 
         if (ttl_ms <= 0) {
-            pawli_kept_drop(kept);
+            pawli_unattended_drop(unattended);
         } else if (n_checked < CHECKS_MAX && store->call_in.n_pending < PENDING_MAX &&
-                   !claim->is_reclaiming && pawli_kept_is_due(kept) &&
+                   !claim->is_reclaiming && pawli_unattended_is_due(unattended) &&
                    send_reclaim(claim, ttl_ms, false)) {
             store->call_in.n_pending++;
             n_checked++;
-            pawli_list_remove(&kept->link);
-            pawli_list_append(&checked, &kept->link);
+            pawli_list_remove(&unattended->link);
+            pawli_list_append(&checked, &unattended->link);
         }
     }
-    pawli_list_splice(&store->kept, &checked);
+    pawli_list_splice(&store->unattended, &checked);
 }
 
 /* ---- Claims ---- */
@@ -313,8 +315,9 @@ static void send_claims(struct pawli_redis_store *store, struct pawli_node *node
             break;
         }
         claim->was_sent = true;
-        if (must_reclaim || claim->kept != NULL ? send_reclaim(claim, ttl_ms, true)
-                                                : add_to_batch(store, &batch, n_max, claim, ttl_ms))
+        if (must_reclaim || claim->unattended != NULL
+                ? send_reclaim(claim, ttl_ms, true)
+                : add_to_batch(store, &batch, n_max, claim, ttl_ms))
             call_in->n_pending++;
     }
     send_batch(&batch);
@@ -360,7 +363,7 @@ static void on_reply(struct pawli_request *req)
 void pawli_call_in_init(struct pawli_redis_store *store)
 {
     pawli_list_init(&store->call_in.claims);
-    pawli_list_init(&store->kept);
+    pawli_list_init(&store->unattended);
     store->call_in.timer.fire = on_timer;
 }
 
@@ -368,8 +371,8 @@ void pawli_call_in_destroy(struct pawli_redis_store *store)
 {
     pawli_loop_timer_clear(store->loop, &store->call_in.timer);
     pawli_replacement_stop(&store->call_in.replacement);
-    FOR_EACH_SAFE (struct pawli_kept_hold, kept, &store->kept, link)
-        pawli_kept_drop(kept);
+    FOR_EACH_SAFE (struct pawli_unattended_hold, unattended, &store->unattended, link)
+        pawli_unattended_drop(unattended);
     while (!pawli_list_empty(&store->call_in.claims))
         pawli_list_remove(store->call_in.claims.next);
 }
@@ -406,19 +409,20 @@ void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *clai
         refresh_stamp(store, key);
 }
 
-void pawli_call_in_keep(const struct pawli_redis_hold *hold, int64_t lease_end_ns)
+void pawli_call_in_add_unattended(const struct pawli_redis_hold *hold, int64_t lease_end_ns)
 {
     struct pawli_redis_store *store = hold->store;
     struct pawli_grant grant = { .token = hold->token, .sent_ns = hold->claim.proven_ns };
     /* A hold without a claim has no marker, or was granted to another client. */
-    struct pawli_kept_hold *kept =
-        hold->claim.hold != NULL && !store->closing ? pawli_kept_new(hold, lease_end_ns) : NULL;
+    struct pawli_unattended_hold *unattended = hold->claim.hold != NULL && !store->closing
+                                                   ? pawli_unattended_new(hold, lease_end_ns)
+                                                   : NULL;
 
-    if (kept == NULL)
+    if (unattended == NULL)
         return;
-    pawli_call_in_add(store, &kept->hold.claim, &kept->hold.base, kept->hold.key,
-                      kept->hold.base.id, &grant);
-    kept->hold.claim.kept = kept;
+    pawli_call_in_add(store, &unattended->hold.claim, &unattended->hold.base, unattended->hold.key,
+                      unattended->hold.base.id, &grant);
+    unattended->hold.claim.unattended = unattended;
 }
 
 void pawli_call_in_connected(struct pawli_redis_store *store)

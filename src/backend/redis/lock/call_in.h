@@ -16,7 +16,7 @@
 #include "util/list.h"
 #include "util/timers.h"
 
-struct pawli_kept_hold;
+struct pawli_unattended_hold;
 struct pawli_redis_hold;
 struct pawli_redis_store;
 
@@ -28,7 +28,7 @@ struct pawli_claim {
     const struct pawli_key *key;
     const char *id;
     uint64_t token;
-    struct pawli_kept_hold *kept; /* NULL while the hold has a handle */
+    struct pawli_unattended_hold *unattended; /* NULL while the hold has a handle */
     /* When the last request was sent that showed this hold to the server, or that was granted. */
     int64_t proven_ns;
     /* 0 unless the hold was evicted and reported as lost. Its holder may still be working, so it is
@@ -44,7 +44,7 @@ struct pawli_call_in {
     struct pawli_list claims; /* newest first, because a lagging replica lacks those */
     struct pawli_timer timer;
     size_t n_pending;  /* claims and reclaims without a reply */
-    bool has_more;     /* the limit on pending claims has kept some from being sent */
+    bool has_more;     /* the limit on pending claims has delayed some */
     bool has_failed;   /* a claim may not have arrived, so all must be sent again */
     bool awaits_reply; /* the server has not replied since the last call-in */
     bool is_in_wait;   /* a short wait may be running, so call in even without claims */
@@ -59,9 +59,9 @@ void pawli_call_in_destroy(struct pawli_redis_store *store);
 void pawli_call_in_add(struct pawli_redis_store *store, struct pawli_claim *claim,
                        struct pawli_hold *hold, const struct pawli_key *key, const char *id,
                        const struct pawli_grant *grant);
-/* Goes on calling in for @hold after its handle has ended: see keep.h. @lease_end_ns is 0 unless
- * the hold was detached. */
-void pawli_call_in_keep(const struct pawli_redis_hold *hold, int64_t lease_end_ns);
+/* Goes on calling in for @hold after its handle has ended: see unattended.h. @lease_end_ns is 0
+ * unless the hold was detached. */
+void pawli_call_in_add_unattended(const struct pawli_redis_hold *hold, int64_t lease_end_ns);
 /* Call after each connect of a client with the default settings. */
 void pawli_call_in_connected(struct pawli_redis_store *store);
 /* Shows the client's stamp to the node for @key, if that can end a recovery period there. */

@@ -67,11 +67,8 @@ static uint64_t id_hash(const char *hold_id)
 
 struct pawli_redis_hold *pawli_waiter_find(struct pawli_redis_store *store, const char *hold_id)
 {
-    struct pawli_map_node *node = pawli_map_first(&store->waiters, id_hash(hold_id));
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        struct pawli_redis_hold *hold = PAWLI_CONTAINER(node, struct pawli_redis_hold, waiter_node);
-
+    FOR_EACH_WITH_HASH (struct pawli_redis_hold, hold, &store->waiters, id_hash(hold_id),
+                        waiter_node) {
         if (memcmp(hold->base.id, hold_id, PAWLI_ID_LEN) == 0)
             return hold;
     }
@@ -324,10 +321,7 @@ static uint64_t key_hash(const struct pawli_key *key)
 static struct pawli_wait_queue *find_queue(struct pawli_redis_store *store,
                                            const struct pawli_key *key)
 {
-    struct pawli_map_node *node = pawli_map_first(&store->queues, key_hash(key));
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        struct pawli_wait_queue *queue = PAWLI_CONTAINER(node, struct pawli_wait_queue, table_node);
+    FOR_EACH_WITH_HASH (struct pawli_wait_queue, queue, &store->queues, key_hash(key), table_node) {
         const struct pawli_key *other = waiter_at(queue->waiters.next)->key;
 
         if (other->name_len == key->name_len && memcmp(other->name, key->name, key->name_len) == 0)

@@ -15,8 +15,6 @@
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/conn/resp.h"
 #include "backend/redis/node/info.h"
-#include "backend/redis/node/preflight.h"
-#include "backend/redis/protocol/keys.h"
 #include "backend/redis/protocol/operations.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/protocol/script_texts.h"
@@ -27,7 +25,7 @@
 #include "util/printable.h"
 
 /* A request fails if the replicas have not acknowledged it after this time, which is half of the
- * default lease. If replication lags by more than half of its lease, a lock cannot be kept
+ * default lease. If replication lags by more than half of its lease, a lock cannot be held
  * anyway. */
 #define MAX_LAG_MS 15000
 

@@ -18,6 +18,7 @@
 #include "backend/redis/protocol/operations.h"
 #include "backend/redis/protocol/request.h"
 #include "backend/redis/protocol/script_texts.h"
+#include "util/hex.h"
 #include "util/map.h"
 
 /* Writes the name under which Redis caches the script @text. */
@@ -26,8 +27,7 @@ static void format_sha(const char *text, char sha[2 * SHA_DIGEST_LENGTH + 1])
     unsigned char digest[SHA_DIGEST_LENGTH] = { 0 };
 
     (void)EVP_Digest(text, strlen(text), digest, NULL, EVP_sha1(), NULL);
-    for (size_t i = 0; i < sizeof digest; i++)
-        (void)snprintf(sha + 2 * i, 3, "%02x", digest[i]);
+    (void)pawli_hex_encode(sha, digest, sizeof digest);
 }
 
 int pawli_canary_encode(const struct pawli_canary *canary, struct pawli_conn *conn)

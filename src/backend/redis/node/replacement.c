@@ -49,12 +49,6 @@ static int read_run_id(struct pawli_conn *conn, const redisReply *reply)
     return 0;
 }
 
-static int reject_reply(struct pawli_conn *conn, const redisReply *reply)
-{
-    (void)reply;
-    return pawli_conn_error(conn, PAWL_EPROTOCOL, "a reply without a request");
-}
-
 static void on_state(struct pawli_conn *conn, int code)
 {
     struct pawli_replacement_probe *probe = probe_of(conn);
@@ -97,7 +91,6 @@ static void start_probe(struct pawli_replacement *search)
     probe->conn = (struct pawli_conn){ .steps = steps,
                                        .n_steps = search->node->server.run_id[0] != '\0' ? 2 : 1,
                                        .on_state = on_state,
-                                       .on_reply = reject_reply,
                                        .logged_error = PAWL_ECONNECT };
     pawli_conn_init(&probe->conn, node_conn->config, &node_conn->dialer.endpoint);
     pawli_conn_start(&probe->conn);

@@ -15,7 +15,6 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/conn/resp.h"
-#include "core/result.h"
 #include "net/endpoint.h"
 #include "net/loop.h"
 #include "platform/platform.h"
@@ -67,12 +66,6 @@ static void on_visit_state(struct pawli_conn *conn, int code)
     finish_visit(conn, NULL);
 }
 
-static int on_visit_reply(struct pawli_conn *conn, const redisReply *reply)
-{
-    (void)reply;
-    return pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
-}
-
 static void free_visit(struct visit *visit)
 {
     pawli_list_remove(&visit->link);
@@ -104,7 +97,6 @@ static void start_visit(struct pawli_replica_survey *survey, const char *host, c
     visit->conn.steps = &step;
     visit->conn.n_steps = 1;
     visit->conn.on_state = on_visit_state;
-    visit->conn.on_reply = on_visit_reply;
     visit->conn.logged_error = survey->last_error;
     pawli_list_append(&survey->visits, &visit->link);
     pawli_conn_retarget(&visit->conn, &address);

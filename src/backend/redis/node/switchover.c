@@ -14,7 +14,6 @@
 #include "backend/redis/conn/connection.h"
 #include "backend/redis/conn/pipeline.h"
 #include "backend/redis/node/info.h"
-#include "backend/redis/node/preflight.h"
 #include "backend/redis/node/replicas.h"
 #include "backend/redis/protocol/format.h"
 #include "backend/redis/protocol/operations.h"

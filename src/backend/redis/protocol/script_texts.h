@@ -27,7 +27,7 @@ extern const struct pawli_script_text pawli_script_switchover;
 extern const struct pawli_script_text pawli_script_refresh;
 extern const struct pawli_script_text pawli_script_call_in;
 extern const struct pawli_script_text pawli_script_announce;
-extern const struct pawli_script_text pawli_script_keep;
+extern const struct pawli_script_text pawli_script_unattended;
 
 /* All scripts, NULL-terminated. */
 extern const struct pawli_script_text *const pawli_script_texts[];

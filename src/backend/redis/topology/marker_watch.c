@@ -21,7 +21,6 @@
 #include "platform/platform.h"
 #include "util/list.h"
 #include "util/map.h"
-#include "util/timers.h"
 
 /* The longest pause between two runs of refresh.lua during a recovery period. The watch does not
  * simply wait for the end, because on a cluster a later run can find that the recovery may end

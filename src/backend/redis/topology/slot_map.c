@@ -308,12 +308,6 @@ static void on_lookup_state(struct pawli_conn *conn, int code)
     pawli_loop_timer_set(conn->config->loop, &lookup->reader->timer, pawli_boot_ns());
 }
 
-static int on_lookup_reply(struct pawli_conn *conn, const redisReply *reply)
-{
-    (void)reply;
-    return pawli_conn_error(conn, PAWL_EPROTOCOL, "received a reply without a request");
-}
-
 static void free_lookup(struct lookup *lookup)
 {
     pawli_list_remove(&lookup->link);
@@ -397,7 +391,6 @@ static void start_lookup(struct pawli_slot_reader *reader, const struct pawli_en
     lookup->conn.steps = &step;
     lookup->conn.n_steps = 1;
     lookup->conn.on_state = on_lookup_state;
-    lookup->conn.on_reply = on_lookup_reply;
     /* A single unreachable node is normal in a cluster. So warn only for the first attempt at each
      * host of the URL, and afterwards treat the error as already logged. */
     if (reader->next_node > reader->n_seeds)

@@ -1,4 +1,4 @@
--- Checks a hold that a client has left behind (lock/keep.h): a released lock in its minimum hold
+-- Checks an unattended hold (lock/unattended.h): a released lock in its minimum hold
 -- time, or a detached lock. While the server grants nothing because it may have lost data, the
 -- script restores the hold. An operator or another process may have ended it without that client's
 -- knowledge, so its absence proves no data loss, and starts no recovery period.
