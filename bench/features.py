@@ -1,6 +1,6 @@
 """Times each feature through each interface, at a small and a large size, beside a baseline.
 
-The locks are on a private Redis over loopback TCP, and the fence is in a private PostgreSQL. pawl
+The locks are on a private Redis over loopback TCP, and transactions in a private PostgreSQL. pawl
 and its baseline take turns, and the first round is a warm-up. The .NET and HTTP parts need NuGet.
 
 A driver reads lines of the form FEATURE LIBRARY KEY CALLERS SIZE DURATION_MS, where LIBRARY is pawl
@@ -52,6 +52,7 @@ FEATURES = {
     "semaphore": Feature((1, 24), "callers"),  # five permits
     "multi-key": Feature((3, 90), "names", ("Command",)),
     "leader": Feature((2, 12), "callers", ("HTTP",)),  # each leads once, for 2 ms
+    "transaction": Feature((1, 8), "callers", ("C", "asyncio", "Command", "HTTP")),
     "fence": Feature((100, 200_000), "rows", ("asyncio", "Command", "HTTP")),
     "inspect": Feature((1, 80), "holders", ("HTTP",)),
     # The dashboard is left out, because it serves its list from a cache.
@@ -131,7 +132,7 @@ class Bench:
                 names = [f"{key}:{random.getrandbits(64)}" for _ in range(size)]
                 starts = range(0, size, NAMES_PER_LOCK)
                 locks = [self.client.lock(*names[i : i + NAMES_PER_LOCK]) for i in starts]
-            elif feature == "fence":
+            elif feature in ("transaction", "fence"):
                 self.create_tables(size)
             for lock in locks:
                 stack.callback(lock.acquire().release)

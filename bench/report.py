@@ -87,7 +87,6 @@ LOSS_COLUMNS = {  # heading: the columns of which a workload has at most one
 }
 TIE = 1.05
 HOT = "Hot lock, 1 ms critical section"
-WEB_WITHOUT_WORK = "`[Lock]`, 64 connections, no work"
 PANELS = [  # workload of the group "dotnet", column, subtitle
     ("One caller", "grants_s", "Grants per second; more is better"),
     ("64 callers, 64 locks", "grants_s", "Grants per second; more is better"),
@@ -278,28 +277,6 @@ def features_table(workloads: Workloads) -> str:
     return figures_table(["pawl ÷ baseline", *interfaces], rows)
 
 
-def prose_figures(runs: dict[str, Run]) -> dict[str, str]:
-    """Return the figures that the sentences of the page quote."""
-    stores = store_tables(runs["flash_sale"])
-    rates = [lowest_rates(rows)["Mutex"] for title, rows in stores.items() if title != "Files"]
-    web = runs["web"]["workloads"][WEB_WITHOUT_WORK]
-    # Compare within each round, because the machine's speed varies more than the libraries differ.
-    rounds = zip(web["pawl"], web["DistributedLock"], strict=True)
-    web_ratio = median(own["grants_s"] / peer["grants_s"] for own, peer in rounds)
-    waits_ms = {
-        name: figure(samples, "max_wait_ms")
-        for name, samples in runs["dotnet"]["workloads"][HOT].items()
-    }
-    return {
-        "hot_lock_rates": f"{min(rates):.0f} to {max(rates):.0f}",
-        "web_percent": f"{100 * web_ratio:.0f}",
-        "pawl_wait_ms": f"{waits_ms.pop('pawl'):,.0f}",
-        "peer_wait_ms": f"{min(waits_ms.values()):,.0f}",
-        "python_version": runs["python"]["python"],
-        "python_peer": runs["python"]["peer"],
-    }
-
-
 def loss(candidates, column):
     """Return pawl's figure as a multiple of the best peer's, or "" unless that peer is better."""
     figures = {name: figure(samples, column) for name, samples in candidates.items()}
@@ -476,7 +453,10 @@ def main():
         print("\n\n".join(tables(runs[group]) for group in groups))
         return
     template = Template((HERE / "benchmarks.md.in").read_text("utf-8"))
-    page = template.substitute(sections(runs) | prose_figures(runs))
+    python = runs["python"]
+    page = template.substitute(
+        sections(runs), python_version=python["python"], python_peer=python["peer"]
+    )
     (DOCS / "benchmarks.md").write_text(page, "utf-8")
     (DOCS / "images/benchmark.svg").write_text(chart(runs["dotnet"]), "utf-8")
     (DOCS / "images/flash-sale.svg").write_text(flash_sale_chart(runs["flash_sale"]), "utf-8")

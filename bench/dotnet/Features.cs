@@ -1,5 +1,6 @@
 using System.Diagnostics;
 using System.Net;
+using System.Transactions;
 using Medallion.Threading;
 using Medallion.Threading.Redis;
 using Microsoft.AspNetCore.Builder;
@@ -20,6 +21,7 @@ sealed class Features(string redisAddress, string databaseAddress)
     readonly LockProvider pawl = new(redisAddress);
     readonly IDatabase redis = ConnectionMultiplexer.Connect(redisAddress).GetDatabase();
     readonly Lazy<NpgsqlConnection> database = new(() => NpgsqlDataSource.Create(databaseAddress).OpenConnection());
+    readonly NpgsqlDataSource pool = NpgsqlDataSource.Create(databaseAddress);
     readonly HttpClient http = new();
 
     /// <summary>One operation of a command. Its number is unique among all callers.</summary>
@@ -68,6 +70,9 @@ sealed class Features(string redisAddress, string databaseAddress)
             case "try":
                 Require(await pawl.TryAcquireAsync(call.Key) is null, call);
                 return;
+            case "transaction":
+                await LockInTransactionAsync(call);
+                return;
             case "fence":
                 await CommitAsync(call);
                 return;
@@ -97,6 +102,9 @@ sealed class Features(string redisAddress, string databaseAddress)
             case "try":
                 Require(await peer.TryAcquireLockAsync(call.Key) is null, call);
                 return;
+            case "transaction":
+                await LockInTransactionAsync(call);
+                return;
             case "fence":
                 await CommitAsync(call);
                 return;
@@ -119,6 +127,20 @@ sealed class Features(string redisAddress, string databaseAddress)
         });
         if (call.Feature == "leader")
             Thread.Sleep(TermMs);
+    }
+
+    /// <summary>pawl keeps its lock until the commit. The peer's lock must enclose the transaction.</summary>
+    async Task LockInTransactionAsync(Call call)
+    {
+        await using var outer = call.IsPawl ? null : await new RedisDistributedLock(call.Names[0], redis).AcquireAsync(Timeout);
+        using var scope = new TransactionScope(TransactionScopeAsyncFlowOption.Enabled);
+        await using (call.IsPawl ? await pawl.AcquireAsync(call.Names[0], Timeout) : null)
+        {
+            await using var connection = await pool.OpenConnectionAsync();
+            await using var write = new NpgsqlCommand("INSERT INTO work DEFAULT VALUES", connection);
+            await write.ExecuteNonQueryAsync();
+        }
+        scope.Complete();
     }
 
     /// <summary>Commits a write under pawl's lock. The baseline leaves out the fence.</summary>

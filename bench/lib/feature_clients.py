@@ -18,6 +18,7 @@ import pawl
 import psycopg2
 import redis
 import redis.asyncio
+import sqlalchemy
 from cases import BUILD
 
 PERMITS, WRITE_EVERY, TERM_S, WAIT_S = 5, 7, 0.002, 60
@@ -79,6 +80,9 @@ class Python(Threads):
     def __init__(self, client: pawl.Client, url: str, database_url: str) -> None:
         self.client, self.peer = client, redis.from_url(url)
         self.database = functools.cache(lambda: psycopg2.connect(database_url))
+        self.engine = sqlalchemy.create_engine(
+            "postgresql+psycopg2://", creator=lambda: psycopg2.connect(database_url), pool_size=8
+        )
 
     def locks(self, call: Call) -> list[Any]:
         if not call.is_pawl:
@@ -91,6 +95,8 @@ class Python(Threads):
         if call.feature == "try":
             (lock,) = self.locks(call)
             assert not (lock.try_acquire() if call.is_pawl else lock.acquire(blocking=False))
+        elif call.feature == "transaction":
+            self.lock_in_transaction(call)
         elif call.feature == "fence":
             self.commit(call)
         elif call.feature == "inspect":
@@ -103,6 +109,13 @@ class Python(Threads):
                     stack.enter_context(lock)
                 if call.feature == "leader":
                     time.sleep(TERM_S)
+
+    def lock_in_transaction(self, call: Call) -> None:
+        """pawl keeps its lock until the commit. The peer's lock must enclose the transaction."""
+        (lock,), nothing = self.locks(call), contextlib.nullcontext()
+        outer, inner = (nothing, lock) if call.is_pawl else (lock, nothing)
+        with outer, self.engine.begin() as connection, inner:
+            connection.execute(sqlalchemy.text("INSERT INTO work DEFAULT VALUES"))
 
     def commit(self, call: Call) -> None:
         """Commit a write under pawl's lock. The baseline leaves out the fence."""
