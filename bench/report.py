@@ -188,9 +188,9 @@ def tables(run):
     return captioned("\n\n".join(table(*item) for item in run["workloads"].items()), run)
 
 
-def compared(*runs: Run, title: str = "Grants/s", shows_cpu: bool = False) -> str:
+def compared(*runs: Run, shows_cpu: bool = False) -> str:
     workloads = {name: row for run in runs for name, row in run["workloads"].items()}
-    return captioned(comparison(workloads, title, shows_cpu), *runs)
+    return captioned(comparison(workloads, shows_cpu=shows_cpu), *runs)
 
 
 def worst_of_overload(rows):
@@ -242,19 +242,6 @@ def topologies_table(run: Run) -> str:
     (setups,) = run["workloads"].values()
     rows = {name: {"One caller": samples} for name, samples in setups.items()}
     return captioned(comparison(rows), run)
-
-
-def stores_table(stores: dict[str, list[Run]]) -> str:
-    """Compare the runs of several stores in one table, with a column for pawl on each."""
-    workloads: Workloads = {}
-    for store, runs in stores.items():
-        for run in runs:
-            for name, candidates in run["workloads"].items():
-                workloads.setdefault(name, {}).update(
-                    (f"pawl on {store}" if library == "pawl" else library, samples)
-                    for library, samples in candidates.items()
-                )
-    return captioned(comparison(workloads), *(run for runs in stores.values() for run in runs))
 
 
 def feature_ratio(candidates: dict[str, Samples]) -> str:
@@ -312,22 +299,16 @@ def sections(runs: dict[str, Run]) -> dict[str, str]:
         for group, section in GROUPS.items()
         for name, candidates in runs[group]["workloads"].items()
     }
-    ordered = {
-        GROUPS[group]: [runs[group], runs[f"{group}_semaphore"]] for group in ("etcd", "zookeeper")
-    }
     return {
         "losses": losses(current),
         "dotnet": compared(runs["dotnet"], runs["semaphore"], shows_cpu=True),
         "flash_sale": flash_sale_table(runs["flash_sale"]),
         "shop": shop_table(runs["shop"]),
         "topologies": topologies_table(runs["topologies"]),
-        "ordered": stores_table(ordered),
-        "redlock_and_files": stores_table({"Redlock": [runs["redlock"]], "files": [runs["files"]]}),
         "features": captioned(features_table(runs[FEATURES]["workloads"]), runs[FEATURES]),
-        "held": compared(runs["held"], title="Client + server CPU, ms"),
         **{group: compared(runs[group], shows_cpu=True) for group in ("web", "python")},
         **{group: compared(runs[group]) for group in ("postgresql", "redis")},
-        **{group: tables(runs[group]) for group in ("instructions", "failover", "overload")},
+        "instructions": tables(runs["instructions"]),
     }
 
 
