@@ -37,7 +37,6 @@ internal sealed class CatchUp(JobServices services, Schedule schedule, LockLocat
             }
         }
 
-        var isAllOpen = open.Count == recent.Count;
         Occurrence? late = null;
         // Read the history after the start record, so that it also covers a loss just before that read.
         if (checkpoint is not null && open is [.., var last] && services.Time.GetUtcNow() < last.Occurrence.Deadline
@@ -46,8 +45,7 @@ internal sealed class CatchUp(JobServices services, Schedule schedule, LockLocat
             late = last.Occurrence;
             open.Remove(last);
         }
-        // If a recent run has started, instances without checkpoints (of an older version of pawl) have been running.
-        var hasGap = checkpoint?.Next <= startedAt && checkpoint.Next != recent.FirstOrDefault()?.Due && isAllOpen;
+        var hasGap = checkpoint?.Next <= startedAt && checkpoint.Next != recent.FirstOrDefault()?.Due;
         return new(late, open, checkpoint is not null, hasGap ? checkpoint!.Next : null);
     }
 

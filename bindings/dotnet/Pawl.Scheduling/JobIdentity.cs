@@ -32,7 +32,7 @@ internal sealed class JobIdentity
 
     /// <summary>
     /// Returns the name of the job that has written a start record, if that is not this job. A record without a job's
-    /// label, as from an older version of pawl, counts as this job's.
+    /// label, as after a decorator has replaced the label, counts as this job's.
     /// </summary>
     public string? OtherJobOf(LockHolder? record) =>
         record?.Owner.Split(':', 4) is [_, Marker, var otherHash, var name] && otherHash != hash ? name : null;
