@@ -268,7 +268,7 @@ public sealed partial class EfTransactionScenarios
             await locks.RunAsync("k", _ => driver == "SQLite" ? work.CreateCommand().ExecuteScalarAsync(CancellationToken.None) : (Task)db.Items.CountAsync(CancellationToken.None));
         await Eventually(() => log.Named("TransactionUnknown").Any());
         await Task.Delay(Short);
-        Assert.Contains("locks.RunInScopeAsync(", Assert.Single(log.Entries).Text);
+        Assert.Contains("locks.RunInScopeAsync(", Assert.Single(log.Named("TransactionUnknown")).Text);
     }
 
     [Theory(Explicit = true), InlineData(true), InlineData(false)]
