@@ -131,6 +131,21 @@ def test_runtime_with_a_renamed_field_admits_no_task_and_says_why(untrimmed, tmp
     assert "handle.Lend()" in failures["awaited"]
 
 
+def test_untested_runtime_is_reported_and_its_memory_is_not_read(
+    pawl_dll: Path, tmp_path: Path
+) -> None:
+    """Changes the version that pawl was tested with, as if the runtime were a later one."""
+    program = publish(pawl_dll, tmp_path, "Features=runtime-async=on")
+    library = program.with_name("Pawl.dll")
+    tested, earlier = ".NET 11".encode("utf-16-le"), ".NET 10".encode("utf-16-le")
+    library.write_bytes(library.read_bytes().replace(tested, earlier))
+    needs_raw_memory = "blocking after an await"
+    _, failures = check_forms(program, timeout_s=2, forms=["awaited", needs_raw_memory])
+    assert failures.keys() == {"log", needs_raw_memory}
+    assert "lacks a memory layout that pawl was tested with." in failures["log"]
+    assert "handle.Lend()" in failures[needs_raw_memory]
+
+
 def test_runtime_without_the_lookup_of_transactions_is_reported(untrimmed, tmp_path):
     shutil.copytree(untrimmed.parent, tmp_path / "out")
     library = tmp_path / "out/System.Transactions.Local.dll"

@@ -1,8 +1,3 @@
-using System.Collections.Immutable;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
-
 namespace Pawl.Analyzers;
 
 /// <summary>Reports a reentrant lock that is acquired with a blocking call, and then held across an await.</summary>
@@ -11,24 +6,17 @@ namespace Pawl.Analyzers;
 /// pawl cannot tell the method's nested calls from the tasks that it has only started, and lets neither re-enter.
 /// </remarks>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class BlockingHolderAnalyzer : DiagnosticAnalyzer
+internal sealed class BlockingHolderAnalyzer() : PawlAnalyzer(checksGeneratedCode: false, Rule)
 {
     private static readonly DiagnosticDescriptor Rule = new("PAWL007", "A blocking acquire is held across an await",
         "This lock is held across an await, after which pawl cannot recognize its holder, so a nested acquire "
         + "times out. Await {0}Async instead.",
         "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.None);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
-        {
-            var tests = new TestCode(start.Compilation);
-            start.RegisterOperationAction(operation => Analyze(operation, tests), OperationKind.Invocation);
-        });
+        var tests = new TestCode(start.Compilation);
+        start.RegisterOperationAction(operation => Analyze(operation, tests), OperationKind.Invocation);
     }
 
     private static void Analyze(OperationAnalysisContext context, TestCode tests)

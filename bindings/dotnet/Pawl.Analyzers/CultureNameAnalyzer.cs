@@ -1,8 +1,4 @@
 using System.Collections.Concurrent;
-using System.Collections.Immutable;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
@@ -11,42 +7,33 @@ namespace Pawl.Analyzers;
 /// languages would then get different locks for one resource.
 /// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class CultureNameAnalyzer : DiagnosticAnalyzer
+internal sealed class CultureNameAnalyzer() : PawlAnalyzer(checksGeneratedCode: true, Rule)
 {
     private static readonly DiagnosticDescriptor Rule = new("PAWL009", "A lock name depends on the current culture",
         "This part of a lock name depends on the current culture, so one resource can get several locks. Write {0} instead. "
         + "If that changes a name that is in use, stop the old instances before you start new ones.",
         "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true, customTags: WellKnownDiagnosticTags.CompilationEnd);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        // Analyze generated code too, because the compiler treats the application's .cshtml and .razor files as
-        // generated.
-        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
+        // With this property, every culture formats as the invariant one does.
+        if (start.Options.AnalyzerConfigOptionsProvider.GlobalOptions
+                .TryGetValue("build_property.InvariantGlobalization", out var setting)
+            && bool.TryParse(setting, out var isInvariant) && isInvariant)
         {
-            // With this property, every culture formats as the invariant one does.
-            if (start.Options.AnalyzerConfigOptionsProvider.GlobalOptions
-                    .TryGetValue("build_property.InvariantGlobalization", out var setting)
-                && bool.TryParse(setting, out var isInvariant) && isInvariant)
-            {
-                return;
-            }
-            var sources = new ValueSources(start, NameSearch.CanCarryText);
-            var names = new ConcurrentBag<IOperation>();
-            start.RegisterOperationAction(step =>
-            {
-                if (NameIn(step.Operation) is { ConstantValue.HasValue: false } name)
-                    names.Add(name);
-            }, OperationKind.Conversion, OperationKind.Argument, OperationKind.SimpleAssignment);
-            start.RegisterCompilationEndAction(end =>
-            {
-                foreach (var found in new NameSearch(sources).FindCulturalText(names))
-                    end.ReportDiagnostic(Diagnostic.Create(Rule, found.Key.GetLocation(), found.Value));
-            });
+            return;
+        }
+        var sources = new ValueSources(start, NameSearch.CanCarryText);
+        var names = new ConcurrentBag<IOperation>();
+        start.RegisterOperationAction(step =>
+        {
+            if (NameIn(step.Operation) is { ConstantValue.HasValue: false } name)
+                names.Add(name);
+        }, OperationKind.Conversion, OperationKind.Argument, OperationKind.SimpleAssignment);
+        start.RegisterCompilationEndAction(end =>
+        {
+            foreach (var found in new NameSearch(sources).FindCulturalText(names))
+                end.ReportDiagnostic(Diagnostic.Create(Rule, found.Key.GetLocation(), found.Value));
         });
     }
 

@@ -1,8 +1,3 @@
-using System.Collections.Immutable;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
-
 namespace Pawl.Analyzers;
 
 /// <summary>
@@ -10,23 +5,13 @@ namespace Pawl.Analyzers;
 /// time too, but may see it only after the work has committed.
 /// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class DeferredResultAnalyzer : DiagnosticAnalyzer
+internal sealed class DeferredResultAnalyzer() : PawlAnalyzer(checksGeneratedCode: true, Rule)
 {
     private static readonly DiagnosticDescriptor Rule = new("PAWL011", "The work's result would run after the release",
         "The work's result contains {0}, which would run after the lock is released. {1} inside the work.",
         "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
-
-    public override void Initialize(AnalysisContext context)
-    {
-        // Analyze generated code too, because the compiler treats the application's .cshtml and .razor files as
-        // generated.
-        context.ConfigureGeneratedCodeAnalysis(
-            GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
-        context.EnableConcurrentExecution();
-        context.RegisterOperationAction(Analyze, OperationKind.Argument);
-    }
+    protected override void Register(CompilationStartAnalysisContext start) => start.RegisterOperationAction(Analyze, OperationKind.Argument);
 
     private static void Analyze(OperationAnalysisContext context)
     {

@@ -1,8 +1,4 @@
-using System.Collections.Immutable;
 using System.Text.RegularExpressions;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
 using static Pawl.Analyzers.LockedMethods;
 
 namespace Pawl.Analyzers;
@@ -12,7 +8,7 @@ namespace Pawl.Analyzers;
 /// request, so a direct call runs without it.
 /// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
+internal sealed class DirectCallAnalyzer() : PawlAnalyzer(checksGeneratedCode: true, Rule, InterfaceRule)
 {
     private const string Id = "PAWL005";
 
@@ -26,21 +22,12 @@ internal sealed class DirectCallAnalyzer : DiagnosticAnalyzer
         + "HTTP requests. In that case, acquire the lock inside that method, with IScopedLocks.RunAndHoldAsync.",
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule, InterfaceRule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        // Analyze generated code too, because the compiler treats the application's .cshtml and .razor files as
-        // generated.
-        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
-        {
-            if (start.Compilation.GetTypeByMetadataName("Pawl.AspNetCore.LockAttribute") is not { } lockAttribute)
-                return;
-            var (locked, tests) = (new LockedMethods(start.Compilation, lockAttribute), new TestCode(start.Compilation));
-            start.RegisterOperationAction(call => Analyze(call, locked, tests), OperationKind.Invocation, OperationKind.MethodReference);
-        });
+        if (start.Compilation.GetTypeByMetadataName("Pawl.AspNetCore.LockAttribute") is not { } lockAttribute)
+            return;
+        var (locked, tests) = (new LockedMethods(start.Compilation, lockAttribute), new TestCode(start.Compilation));
+        start.RegisterOperationAction(call => Analyze(call, locked, tests), OperationKind.Invocation, OperationKind.MethodReference);
     }
 
     private static void Analyze(OperationAnalysisContext context, LockedMethods locked, TestCode tests)

@@ -1,9 +1,5 @@
 using System.Collections.Concurrent;
-using System.Collections.Immutable;
 using System.Text.RegularExpressions;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
@@ -12,7 +8,7 @@ namespace Pawl.Analyzers;
 /// releases the lock when the work returns, so the rest of that task would run without it.
 /// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
+internal sealed class DroppedTaskAnalyzer() : PawlAnalyzer(checksGeneratedCode: true, Rule, AsyncVoidRule)
 {
     private const string Id = "PAWL008";
 
@@ -29,31 +25,22 @@ internal sealed class DroppedTaskAnalyzer : DiagnosticAnalyzer
     private static readonly Regex StoresCallback =
         new("^(Unsafe|Try)?(Register|Subscribe|On|Add|Enqueue|Queue|Schedule|Post|Write)([A-Z]|$)");
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule, AsyncVoidRule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        // Analyze generated code too, because the compiler treats the application's .cshtml and .razor files as
-        // generated.
-        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
+        var sources = new ValueSources(start, type => type?.TypeKind == TypeKind.Delegate);
+        var works = new ConcurrentBag<IOperation>();
+        start.RegisterOperationAction(step =>
         {
-            var sources = new ValueSources(start, type => type?.TypeKind == TypeKind.Delegate);
-            var works = new ConcurrentBag<IOperation>();
-            start.RegisterOperationAction(step =>
-            {
-                if (step.Operation is IArgumentOperation { Parameter.Name: "work" } work && work.Parameter.ContainingType.IsIn("Pawl"))
-                    works.Add(work.Value);
-            }, OperationKind.Argument);
-            start.RegisterCompilationEndAction(end =>
-            {
-                var search = new Search(sources);
-                foreach (var work in works)
-                    search.VisitDelegate(work, entered: null);
-                foreach (var found in search.Found)
-                    end.ReportDiagnostic(Diagnostic.Create(found.Value, found.Key.GetLocation()));
-            });
+            if (step.Operation is IArgumentOperation { Parameter.Name: "work" } work && work.Parameter.ContainingType.IsIn("Pawl"))
+                works.Add(work.Value);
+        }, OperationKind.Argument);
+        start.RegisterCompilationEndAction(end =>
+        {
+            var search = new Search(sources);
+            foreach (var work in works)
+                search.VisitDelegate(work, entered: null);
+            foreach (var found in search.Found)
+                end.ReportDiagnostic(Diagnostic.Create(found.Value, found.Key.GetLocation()));
         });
     }
 

@@ -1,5 +1,3 @@
-using Microsoft.CodeAnalysis;
-
 namespace Pawl.Analyzers;
 
 /// <summary>The rules by which Furion, Panda.DynamicWebApi and ZhonTai.DynamicApi make MVC controllers from services.</summary>

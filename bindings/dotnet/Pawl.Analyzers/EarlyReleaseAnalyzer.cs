@@ -1,8 +1,4 @@
 using System.Collections.Concurrent;
-using System.Collections.Immutable;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
@@ -11,7 +7,7 @@ namespace Pawl.Analyzers;
 /// time. The next holder of that lock would read the data from before the transaction.
 /// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class EarlyReleaseAnalyzer : DiagnosticAnalyzer
+internal sealed class EarlyReleaseAnalyzer() : PawlAnalyzer(checksGeneratedCode: true, Rule, ReceivedRule)
 {
     private static readonly DiagnosticDescriptor Rule = new("PAWL012", "A lock is released before the commit",
         "This lock is released before {0} at {1} commits, so the next holder can read old data. Put the whole "
@@ -28,40 +24,30 @@ internal sealed class EarlyReleaseAnalyzer : DiagnosticAnalyzer
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true,
         customTags: WellKnownDiagnosticTags.CompilationEnd);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule, ReceivedRule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        // Analyze generated code too, because the compiler treats the application's .cshtml and .razor files as
-        // generated.
-        context.ConfigureGeneratedCodeAnalysis(
-            GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
+        var sources = new ValueSources(start, type => type?.Name is "String" or "LockRequest");
+        ConcurrentBag<IInvocationOperation> acquires = [], commits = [];
+        ConcurrentBag<(IOperation Step, ISymbol Member)> endpoints = [];
+        start.RegisterOperationAction(step =>
         {
-            var sources = new ValueSources(start, type => type?.Name is "String" or "LockRequest");
-            ConcurrentBag<IInvocationOperation> acquires = [], commits = [];
-            ConcurrentBag<(IOperation Step, ISymbol Member)> endpoints = [];
-            start.RegisterOperationAction(step =>
-            {
-                if (step.Operation is IInvocationOperation call && (call.LockRequest() ?? OuterHolders.ScopedRequest(call)) is not null)
-                    acquires.Add(call);
-                else if (step.Operation is IInvocationOperation commit && commit.IsCommit())
-                    commits.Add(commit);
-                else if (LockedEndpoint.IsDeclaredBy(step.Operation, step.ContainingSymbol))
-                    endpoints.Add((step.Operation, step.ContainingSymbol));
-            }, OperationKind.Invocation, OperationKind.MethodBody);
-            start.RegisterCompilationEndAction(end =>
-            {
-                var holders = new OuterHolders(sources, acquires,
-                    endpoints.Select(each => LockedEndpoint.Of(each.Step, each.Member, sources)).OfType<LockedEndpoint>());
-                // Several commits can follow one release. Sort them, so that each build names the same one.
-                var problems = commits.OrderBy(commit => commit.Syntax.SyntaxTree.FilePath, StringComparer.Ordinal)
-                    .ThenBy(commit => commit.Syntax.SpanStart).SelectMany(commit => Check(commit, sources, holders))
-                    .Concat(acquires.SelectMany(acquire => CheckReceived(acquire, sources, holders)));
-                foreach (var acquire in problems.GroupBy(problem => problem.Location))
-                    end.ReportDiagnostic(acquire.First());
-            });
+            if (step.Operation is IInvocationOperation call && (call.LockRequest() ?? OuterHolders.ScopedRequest(call)) is not null)
+                acquires.Add(call);
+            else if (step.Operation is IInvocationOperation commit && commit.IsCommit())
+                commits.Add(commit);
+            else if (LockedEndpoint.IsDeclaredBy(step.Operation, step.ContainingSymbol))
+                endpoints.Add((step.Operation, step.ContainingSymbol));
+        }, OperationKind.Invocation, OperationKind.MethodBody);
+        start.RegisterCompilationEndAction(end =>
+        {
+            var holders = new OuterHolders(sources, acquires,
+                endpoints.Select(each => LockedEndpoint.Of(each.Step, each.Member, sources)).OfType<LockedEndpoint>());
+            // Several commits can follow one release. Sort them, so that each build names the same one.
+            var problems = commits.OrderBy(commit => commit.Syntax.SyntaxTree.FilePath, StringComparer.Ordinal)
+                .ThenBy(commit => commit.Syntax.SpanStart).SelectMany(commit => Check(commit, sources, holders))
+                .Concat(acquires.SelectMany(acquire => CheckReceived(acquire, sources, holders)));
+            foreach (var acquire in problems.GroupBy(problem => problem.Location))
+                end.ReportDiagnostic(acquire.First());
         });
     }
 

@@ -1,9 +1,5 @@
-using System.Collections.Immutable;
-using Microsoft.CodeAnalysis;
 using Microsoft.CodeAnalysis.CSharp;
 using Microsoft.CodeAnalysis.CSharp.Syntax;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
@@ -17,7 +13,7 @@ namespace Pawl.Analyzers;
 /// An async method or lambda that returns the handle has the opposite problem: its caller cannot re-enter the lock.
 /// </remarks>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
+internal sealed class EscapingHandleAnalyzer() : PawlAnalyzer(checksGeneratedCode: false, Rule, WrapperCallRule, AsyncWrapperRule)
 {
     private const string Id = "PAWL003";
 
@@ -38,18 +34,10 @@ internal sealed class EscapingHandleAnalyzer : DiagnosticAnalyzer
         + "the policy's task from a method that is not async and whose return type is PendingLock.",
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics =>
-        [Rule, WrapperCallRule, AsyncWrapperRule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.None);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
-        {
-            if (start.Compilation.GetTypeByMetadataName("Pawl.ILockProvider") is { } provider)
-                start.RegisterOperationAction(operation => Analyze(operation, provider), OperationKind.Invocation);
-        });
+        if (start.Compilation.GetTypeByMetadataName("Pawl.ILockProvider") is { } provider)
+            start.RegisterOperationAction(operation => Analyze(operation, provider), OperationKind.Invocation);
     }
 
     private static void Analyze(OperationAnalysisContext context, INamedTypeSymbol provider)

@@ -1,6 +1,3 @@
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Operations;
-
 namespace Pawl.Analyzers;
 
 /// <summary>Finds the code that runs while one acquire holds its lock. It leaves out code that is in doubt.</summary>

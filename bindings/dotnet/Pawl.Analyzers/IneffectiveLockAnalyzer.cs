@@ -1,8 +1,5 @@
-using System.Collections.Immutable;
-using Microsoft.CodeAnalysis;
 using Microsoft.CodeAnalysis.CSharp;
 using Microsoft.CodeAnalysis.CSharp.Syntax;
-using Microsoft.CodeAnalysis.Diagnostics;
 
 namespace Pawl.Analyzers;
 
@@ -10,7 +7,7 @@ namespace Pawl.Analyzers;
 /// Reports [Lock] on a method that is not known to be an MVC action. Outside an action, [Lock] acquires nothing.
 /// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
+internal sealed class IneffectiveLockAnalyzer() : PawlAnalyzer(checksGeneratedCode: true, Rule)
 {
     private const string SuppressionAdvice = "If your framework does run this method as an MVC action, suppress PAWL002 on it with"
         + " [System.Diagnostics.CodeAnalysis.SuppressMessage(\"Usage\", \"PAWL002\")]";
@@ -29,19 +26,10 @@ internal sealed class IneffectiveLockAnalyzer : DiagnosticAnalyzer
         "Pawl.Scheduling.IScheduledJob",
     ];
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        // Analyze generated code too, because the compiler treats the application's .cshtml and .razor files as
-        // generated.
-        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.Analyze | GeneratedCodeAnalysisFlags.ReportDiagnostics);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
-        {
-            if (start.Compilation.GetTypeByMetadataName("Pawl.AspNetCore.LockAttribute") is { } lockAttribute)
-                start.RegisterSyntaxNodeAction(node => Analyze(node, lockAttribute), SyntaxKind.Attribute);
-        });
+        if (start.Compilation.GetTypeByMetadataName("Pawl.AspNetCore.LockAttribute") is { } lockAttribute)
+            start.RegisterSyntaxNodeAction(node => Analyze(node, lockAttribute), SyntaxKind.Attribute);
     }
 
     private static void Analyze(SyntaxNodeAnalysisContext context, INamedTypeSymbol lockAttribute)

@@ -1,6 +1,3 @@
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Operations;
-
 namespace Pawl.Analyzers;
 
 /// <summary>The handler of an endpoint that has <c>[Lock]</c> or <c>WithLock</c>.</summary>

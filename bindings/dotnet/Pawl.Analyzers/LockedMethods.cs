@@ -1,6 +1,3 @@
-using System.Collections.Immutable;
-using Microsoft.CodeAnalysis;
-
 namespace Pawl.Analyzers;
 
 /// <summary>The methods with [Lock] that a compilation can call.</summary>

@@ -1,6 +1,3 @@
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Operations;
-
 namespace Pawl.Analyzers;
 
 /// <summary>Finds another holder of a lock that still holds it at a commit, in the same method or in a caller.</summary>

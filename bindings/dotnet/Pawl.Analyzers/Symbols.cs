@@ -1,5 +1,3 @@
-using Microsoft.CodeAnalysis;
-
 namespace Pawl.Analyzers;
 
 /// <summary>Helpers that compare Roslyn symbols and walk their inheritance chains.</summary>

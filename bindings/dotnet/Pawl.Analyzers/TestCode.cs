@@ -1,5 +1,3 @@
-using Microsoft.CodeAnalysis;
-
 namespace Pawl.Analyzers;
 
 /// <summary>Recognizes the unit tests of one compilation, with their helpers.</summary>

@@ -1,8 +1,3 @@
-using System.Collections.Immutable;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
-
 namespace Pawl.Analyzers;
 
 /// <summary>
@@ -11,24 +6,17 @@ namespace Pawl.Analyzers;
 /// </summary>
 /// <remarks>Any other use of the handle may be a check, and silences the error.</remarks>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class UncheckedTryAnalyzer : DiagnosticAnalyzer
+internal sealed class UncheckedTryAnalyzer() : PawlAnalyzer(checksGeneratedCode: false, Rule)
 {
     private static readonly DiagnosticDescriptor Rule = new("PAWL006", "The result of a try-acquire is not checked",
         "This call returns null when the lock is busy, and the code after it then runs without the lock. Check the handle "
         + "for null, or call an acquire method that throws.",
         "Reliability", DiagnosticSeverity.Error, isEnabledByDefault: true);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.None);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
-        {
-            var tests = new TestCode(start.Compilation);
-            start.RegisterOperationAction(call => Analyze(call, tests), OperationKind.Invocation);
-        });
+        var tests = new TestCode(start.Compilation);
+        start.RegisterOperationAction(call => Analyze(call, tests), OperationKind.Invocation);
     }
 
     private static void Analyze(OperationAnalysisContext context, TestCode tests)

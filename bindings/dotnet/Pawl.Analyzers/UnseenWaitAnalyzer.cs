@@ -1,9 +1,5 @@
 using System.Collections.Concurrent;
-using System.Collections.Immutable;
 using System.Globalization;
-using Microsoft.CodeAnalysis;
-using Microsoft.CodeAnalysis.Diagnostics;
-using Microsoft.CodeAnalysis.Operations;
 
 namespace Pawl.Analyzers;
 
@@ -12,7 +8,7 @@ namespace Pawl.Analyzers;
 /// again. That acquire cannot re-enter, and times out.
 /// </summary>
 [DiagnosticAnalyzer(LanguageNames.CSharp)]
-internal sealed class UnseenWaitAnalyzer : DiagnosticAnalyzer
+internal sealed class UnseenWaitAnalyzer() : PawlAnalyzer(checksGeneratedCode: false, Rule, OwnerRule)
 {
     private const string Id = "PAWL010";
 
@@ -28,31 +24,24 @@ internal sealed class UnseenWaitAnalyzer : DiagnosticAnalyzer
         Rule.Category, DiagnosticSeverity.Warning, isEnabledByDefault: true,
         customTags: WellKnownDiagnosticTags.CompilationEnd);
 
-    public override ImmutableArray<DiagnosticDescriptor> SupportedDiagnostics => [Rule, OwnerRule];
-
-    public override void Initialize(AnalysisContext context)
+    protected override void Register(CompilationStartAnalysisContext start)
     {
-        context.ConfigureGeneratedCodeAnalysis(GeneratedCodeAnalysisFlags.None);
-        context.EnableConcurrentExecution();
-        context.RegisterCompilationStartAction(start =>
+        var sources = new ValueSources(start,
+            type => type?.Name is "String" or "LockRequest" or "ResiliencePipeline");
+        var checks = new ConcurrentBag<Func<IEnumerable<Diagnostic>>>();
+        start.RegisterOperationAction(step =>
         {
-            var sources = new ValueSources(start,
-                type => type?.Name is "String" or "LockRequest" or "ResiliencePipeline");
-            var checks = new ConcurrentBag<Func<IEnumerable<Diagnostic>>>();
-            start.RegisterOperationAction(step =>
-            {
-                if (step.Operation is IInvocationOperation acquire && acquire.LockRequest() is not null)
-                    checks.Add(() => CheckAcquire(acquire, sources));
-                else if (LockedEndpoint.IsDeclaredBy(step.Operation, step.ContainingSymbol))
-                    checks.Add(() => CheckEndpoint(LockedEndpoint.Of(step.Operation, step.ContainingSymbol, sources), sources));
-            }, OperationKind.Invocation, OperationKind.MethodBody);
-            start.RegisterCompilationEndAction(end =>
-            {
-                // One wait can hide several acquires. Sort them, so that each build gives the same message.
-                foreach (var wait in checks.SelectMany(check => check()).GroupBy(problem => problem.Location))
-                    end.ReportDiagnostic(wait
-                        .OrderBy(problem => problem.GetMessage(CultureInfo.InvariantCulture), StringComparer.Ordinal).First());
-            });
+            if (step.Operation is IInvocationOperation acquire && acquire.LockRequest() is not null)
+                checks.Add(() => CheckAcquire(acquire, sources));
+            else if (LockedEndpoint.IsDeclaredBy(step.Operation, step.ContainingSymbol))
+                checks.Add(() => CheckEndpoint(LockedEndpoint.Of(step.Operation, step.ContainingSymbol, sources), sources));
+        }, OperationKind.Invocation, OperationKind.MethodBody);
+        start.RegisterCompilationEndAction(end =>
+        {
+            // One wait can hide several acquires. Sort them, so that each build gives the same message.
+            foreach (var wait in checks.SelectMany(check => check()).GroupBy(problem => problem.Location))
+                end.ReportDiagnostic(wait
+                    .OrderBy(problem => problem.GetMessage(CultureInfo.InvariantCulture), StringComparer.Ordinal).First());
         });
     }
 

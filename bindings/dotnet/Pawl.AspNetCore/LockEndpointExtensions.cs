@@ -1,4 +1,3 @@
-using Microsoft.AspNetCore.Http;
 using Pawl.AspNetCore;
 
 namespace Microsoft.AspNetCore.Builder;

@@ -1,5 +1,3 @@
-using Microsoft.AspNetCore.Http;
-
 namespace Pawl.AspNetCore;
 
 /// <summary>Gives an endpoint access to its lock.</summary>

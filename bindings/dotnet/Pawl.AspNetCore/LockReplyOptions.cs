@@ -1,5 +1,3 @@
-using Microsoft.AspNetCore.Http;
-
 namespace Pawl.AspNetCore;
 
 /// <summary>Changes pawl's error replies. Set it with <c>services.Configure&lt;LockReplyOptions&gt;(...)</c>.</summary>

@@ -1,6 +1,7 @@
 using System.Diagnostics.CodeAnalysis;
 using Microsoft.Extensions.Hosting;
 using Pawl;
+using Pawl.Hosting;
 
 namespace Microsoft.Extensions.DependencyInjection;
 

@@ -1,3 +1,4 @@
+using System.Security.Cryptography;
 using System.Text;
 using System.Text.Unicode;
 
@@ -14,6 +15,12 @@ public sealed partial class LockProvider : ILockAdmin
 
     /// <summary>The address as it was given, or null if it has a secret or the password comes from a callback.</summary>
     internal string? AddressForCommands { get; }
+
+    /// <summary>The number of connections to the store that this provider has established so far.</summary>
+    internal long ConnectCount => ReadStats().connects;
+
+    /// <summary>The number of long holds that others want.</summary>
+    internal long LongHoldCount => ReadStats().long_holds;
 
     /// <inheritdoc/>
     public Task<LockInfo?> InspectAsync(string name, CancellationToken cancellationToken = default)
@@ -52,6 +59,32 @@ public sealed partial class LockProvider : ILockAdmin
 
     /// <summary>Reports only why the store refuses to grant locks now. It writes nothing, and needs few requests.</summary>
     internal Task<StoreReport> FindRefusalsAsync() => Task.Run(() => Diagnose(Native.DIAGNOSE_REFUSALS));
+
+    /// <summary>
+    /// Returns a short text that changes whenever the store may have lost its latest writes, as in a failover or a
+    /// restore. Returns null if the store cannot tell.
+    /// </summary>
+    /// <remarks>The native call blocks, so it gets its own thread: many jobs may call it at once.</remarks>
+    internal Task<string?> ReadHistoryAsync(CancellationToken cancellationToken) =>
+        Task.Factory.StartNew(ReadHistory, cancellationToken, TaskCreationOptions.LongRunning, TaskScheduler.Default)
+            .WaitAsync(cancellationToken);
+
+    private string? ReadHistory()
+    {
+        var findings = Diagnose(Native.DIAGNOSE_HISTORY).Findings;
+        var servers = findings.Where(finding => finding.Id == "history").ToList();
+        if (servers is [] || findings.Any(finding => finding is { Severity: FindingSeverity.Failure } or { Id: "history", Severity: not FindingSeverity.Ok }))
+            return null;
+        var text = string.Join('\n', servers.Select(server => server.Message).Order(StringComparer.Ordinal));
+        return Convert.ToHexString(SHA256.HashData(Encoding.UTF8.GetBytes(text)), 0, 8);
+    }
+
+    private unsafe Native.Stats ReadStats()
+    {
+        var stats = new Native.Stats { size = (nuint)sizeof(Native.Stats) };
+        Result.Of(Native.pawl_client_stats(Client.Pointer, &stats)).ThrowIfFailed();
+        return stats;
+    }
 
     private static unsafe string Redact(string url, uint flags = 0)
     {

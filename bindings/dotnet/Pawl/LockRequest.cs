@@ -90,6 +90,8 @@ public sealed record LockRequest
 
     internal LockMode Mode => Limit is not null ? LockMode.Semaphore : Shared ? LockMode.Shared : LockMode.Exclusive;
 
+    internal bool AllowsReentry => Reentrant && Limit is null;
+
     internal bool ProtectsTransaction => OutlastTransaction && Mode == LockMode.Exclusive;
 
     private object Options => (Shared, Limit, Lease, MaxHold, MinHold, Renew, Reentrant, OutlastTransaction, Owner, Label);

@@ -5,6 +5,7 @@ using Microsoft.Extensions.Hosting;
 using Microsoft.Extensions.Logging;
 using Microsoft.Extensions.Options;
 using Pawl;
+using Pawl.Transactions;
 
 namespace Microsoft.Extensions.DependencyInjection;
 
@@ -94,7 +95,7 @@ public static class PawlServiceCollectionExtensions
                 : $"AddKeyedPawl was already called with the key '{key}'.");
         }
         // Do not wait for the provider: a DbContext that has run a statement before notices a listener only a second later.
-        EfListener.Subscribe();
+        ILockTransactions.Subscribe();
         var optionsName = key ?? Options.Options.DefaultName;
         services.AddOptions<PawlOptions>(optionsName).Configure(options =>
         {
@@ -126,14 +127,14 @@ public static class PawlServiceCollectionExtensions
             return new ConnectAtStartup(() =>
             {
                 // If the application used the provider before the host started, no metrics listener saw the zeros.
-                Telemetry.For(provider.GetService<IMeterFactory>()).StartCounters();
+                LockProvider.StartTelemetry(provider.GetService<IMeterFactory>());
                 return Resolve<ILockProvider>(provider, key);
             });
         });
 
         // If the application references Pawl.AspNetCore, register its middleware and filters, so that AddPawl is the
         // only call needed. This uses reflection, because this assembly does not reference ASP.NET Core.
-        Type.GetType("Pawl.AspNetCore.PawlStartupFilter, Pawl.AspNetCore")?.GetMethod("Register")?.Invoke(null, [services]);
+        Type.GetType("Pawl.AspNetCore.Requests.PawlStartupFilter, Pawl.AspNetCore")?.GetMethod("Register")?.Invoke(null, [services]);
         return services;
     }
 

@@ -23,7 +23,7 @@ public sealed partial class AnalyzerTests
 
     private static readonly DiagnosticAnalyzer[] Analyzers =
     [
-        .. Assembly.Load("Pawl.Analyzers").GetTypes().Where(type => type.IsSubclassOf(typeof(DiagnosticAnalyzer)))
+        .. Assembly.Load("Pawl.Analyzers").GetTypes().Where(type => type.IsDefined(typeof(DiagnosticAnalyzerAttribute)))
             .Select(type => (DiagnosticAnalyzer)Activator.CreateInstance(type)!),
     ];
 

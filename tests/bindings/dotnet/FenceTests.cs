@@ -104,7 +104,7 @@ public sealed class FenceTests : IDisposable
     {
         await using var outer = await locks.AcquireAsync(new("k") { Reentrant = false });
         var blocker = await locks.AcquireAsync(new("blocker") { Reentrant = false });
-        var type = typeof(LockProvider).Assembly.GetType("Pawl.LockHandle")!;
+        var type = typeof(LockProvider).Assembly.GetType("Pawl.Handles.LockHandle")!;
         var active = (IDictionary)type.GetField("Active", BindingFlags.NonPublic | BindingFlags.Static)!.GetValue(null)!;
         var earlier = active.Values.Cast<object>().ToArray();
         var reentry = locks.AcquireAsync(new("blocker", "k") { Owner = outer.Owner }).AsTask();

@@ -79,10 +79,10 @@ public sealed class Scenarios
     public void WriteDeclarations()
     {
         using var output = File.CreateText(Setting("OUTPUT"));
-        var native = typeof(LockProvider).Assembly.GetType("Pawl.Native")!;
+        var native = typeof(LockProvider).Assembly.GetType("Pawl.Interop.Native")!;
         foreach (var field in native.GetFields(BindingFlags.Public | BindingFlags.Static))
             output.WriteLine($"PAWL_{field.Name} == (int64_t){(ulong)Convert.ToInt64(field.GetValue(null))}u");
-        foreach (var kind in Enum.GetValues(native.Assembly.GetType("Pawl.LogKind")!))
+        foreach (var kind in Enum.GetValues(native.Assembly.GetType("Pawl.Interop.LogKind")!))
             output.WriteLine($"PAWL_LOG_KIND_{JsonNamingPolicy.SnakeCaseUpper.ConvertName($"{kind}")} == {(int)kind}");
         foreach (var state in Enum.GetValues<LockHolderState>())
             output.WriteLine($"PAWL_HOLDER_{JsonNamingPolicy.SnakeCaseUpper.ConvertName($"{state}")} == {(int)state}");

@@ -1,11 +1,10 @@
 using System.Globalization;
 using System.Text.Json;
 using System.Text.Json.Nodes;
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.WebUtilities;
-using Microsoft.Extensions.Logging;
+using Pawl.Hosting;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Dashboard;
 
 /// <summary>
 /// Serves the dashboard's JSON API, in the same format as the standalone dashboard (dashboard/api.c). The replies are

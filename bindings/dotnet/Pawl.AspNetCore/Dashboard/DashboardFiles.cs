@@ -1,9 +1,8 @@
 using System.Text.Json.Nodes;
 using System.Text.RegularExpressions;
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.StaticFiles;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Dashboard;
 
 /// <summary>
 /// Serves the dashboard's static files and translations. They are embedded in this assembly, from the same sources as

@@ -2,7 +2,7 @@ using System.Net;
 using System.Text;
 using System.Text.RegularExpressions;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Dashboard;
 
 /// <summary>
 /// Finds locks by the text that the page shows for them. dashboard/search.c does the same for the standalone dashboard.

@@ -1,4 +1,4 @@
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Dashboard;
 
 /// <summary>
 /// Lets all viewers of the dashboard share one read of the store per second. A failure is shared too, so that the

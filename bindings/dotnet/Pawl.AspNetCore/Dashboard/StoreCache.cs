@@ -1,4 +1,4 @@
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Dashboard;
 
 /// <summary>Decides when the dashboard reads the store. dashboard/cache.c does the same for the standalone dashboard.</summary>
 internal sealed class StoreCache

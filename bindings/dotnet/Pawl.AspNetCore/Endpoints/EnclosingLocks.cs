@@ -1,6 +1,4 @@
-using Microsoft.AspNetCore.Http;
-
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Endpoints;
 
 /// <summary>
 /// A linked list of the [Lock] or WithLock locks that have been acquired for the running endpoint, innermost first. Its

@@ -3,10 +3,8 @@ using System.Diagnostics.CodeAnalysis;
 using System.Globalization;
 using System.Reflection;
 using System.Runtime.CompilerServices;
-using Microsoft.AspNetCore.Http;
-using Microsoft.Extensions.DependencyInjection;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Endpoints;
 
 /// <summary>The lock of one controller action or minimal API handler: its settings, and how it is acquired.</summary>
 internal sealed class EndpointLock
@@ -80,26 +78,26 @@ internal sealed class EndpointLock
         // An outer filter may be retrying the endpoint, so forget the error reply of the previous attempt.
         locks.Refusal = null;
         var outer = locks.Enclosing;
-        EnclosingLocks? chain = null;
+        EnclosingLocks? enclosing = null;
         try
         {
             var provider = GetProvider(http.RequestServices);
             var names = FormatNames(call);
-            locks.Enclosing = chain = new(outer, this, names, call, next);
+            locks.Enclosing = enclosing = new(outer, this, names, call, next);
             if (names.Length == 0)
             {
-                if (chain is { IsComplete: true, HasName: false })
+                if (enclosing is { IsComplete: true, HasName: false })
                     return Refuse(call, new InvalidLockNameException($"{string.Join(" or ", templates.Select(each => each.Collection))} is required."));
-                return await chain.RunAsync(http.RequestAborted);
+                return await enclosing.RunAsync(http.RequestAborted);
             }
             var request = CreateRequest(names, TraceId(http), minHold);
             if (locks.FindPermit(provider, request) is { } permit)
-                return await locks.RunAsync(permit, LockScope.Request, chain, isNew: false);
+                return await locks.RunAsync(permit, LockScope.Request, enclosing, isNew: false);
 
             // If the endpoint has more locks to acquire, add the minimum hold time only once it has them all. Otherwise,
             // if a later lock were busy, the endpoint would not run, but this lock would stay taken and reject the
             // client's retry.
-            var defersMinHold = minHold is not null && !chain.IsComplete;
+            var defersMinHold = minHold is not null && !enclosing.IsComplete;
             var initial = defersMinHold ? CreateRequest(request.NameArray, request.Label, minHold: null) : request;
             // A canceled request must not begin a minimum hold time, which would reject the client's retry.
             if (minHold is not null)
@@ -112,10 +110,10 @@ internal sealed class EndpointLock
             if (handle is null)
                 return Refuse(call, LockBusyException.For(request));
             if (defersMinHold)
-                chain.OnComplete = MinHoldAdder(provider, request, handle);
-            return await locks.RunAsync(new(provider, request, handle), settings.Scope, chain, isNew: true);
+                enclosing.OnComplete = MinHoldAdder(provider, request, handle);
+            return await locks.RunAsync(new(provider, request, handle), settings.Scope, enclosing, isNew: true);
         }
-        catch (PawlException error) when (chain is not { HasStarted: true } && error is not LockLostException && LockProblem.From(error) is not null)
+        catch (PawlException error) when (enclosing is not { HasStarted: true } && error is not LockLostException && LockProblem.From(error) is not null)
         {
             return Refuse(call, error);
         }

@@ -1,13 +1,10 @@
 using System.Diagnostics.CodeAnalysis;
 using System.Reflection;
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc.Controllers;
 using Microsoft.AspNetCore.Mvc.RazorPages;
-using Microsoft.AspNetCore.Routing;
 using Microsoft.AspNetCore.SignalR;
-using Microsoft.Extensions.DependencyInjection;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Endpoints;
 
 /// <summary>A filter that acquires a lock. It is also in its endpoint's metadata, where pawl looks it up.</summary>
 internal interface ILockFilter

@@ -1,8 +1,7 @@
 using System.Runtime.ExceptionServices;
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc.Filters;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Endpoints;
 
 /// <summary>
 /// The filter that acquires the lock of a controller action, after model validation and before the application's action

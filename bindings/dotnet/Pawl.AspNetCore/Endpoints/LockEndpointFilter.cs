@@ -1,10 +1,7 @@
-using Microsoft.AspNetCore.Builder;
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Connections;
 using Microsoft.AspNetCore.Mvc.Controllers;
-using Microsoft.AspNetCore.Routing;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Endpoints;
 
 /// <summary>
 /// The filter that acquires the lock of a minimal API endpoint, before the application's endpoint filters run.

@@ -1,12 +1,10 @@
-using Microsoft.AspNetCore.Builder;
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Mvc.Controllers;
 using FilterFactory = System.Func<
     Microsoft.AspNetCore.Http.EndpointFilterFactoryContext,
     Microsoft.AspNetCore.Http.EndpointFilterDelegate,
     Microsoft.AspNetCore.Http.EndpointFilterDelegate>;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Endpoints;
 
 /// <summary>
 /// The innermost endpoint filter. It throws if a lock is lost, so that the application's filters around it see an
@@ -23,8 +21,7 @@ internal sealed class LossEndpointFilter(EndpointBuilder endpoint)
         if (endpoint.FilterFactories.Any(factory => factory.Target is LossEndpointFilter))
             return;
         endpoint.FilterFactories.Add(new LossEndpointFilter(endpoint).Create);
-        if (FrameworkInternals.FilterFactories is { } field && field.FieldType == typeof(List<FilterFactory>))
-            field.SetValue(endpoint, new ListWithFixedEnd(endpoint.FilterFactories));
+        FrameworkInternals.SetFilterFactories(endpoint, new ListWithFixedEnd(endpoint.FilterFactories));
     }
 
     /// <summary>

@@ -2,9 +2,8 @@ using System.Collections;
 using System.Diagnostics.CodeAnalysis;
 using System.Reflection;
 using System.Runtime.CompilerServices;
-using Microsoft.AspNetCore.Http;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Names;
 
 /// <summary>
 /// Reads the values for a placeholder in a lock name, such as <c>{cart.Lines.Sku}</c>. The path starts at an argument

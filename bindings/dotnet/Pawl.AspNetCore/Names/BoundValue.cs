@@ -1,11 +1,10 @@
 using System.Diagnostics.CodeAnalysis;
 using System.Reflection;
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Metadata;
 using Microsoft.AspNetCore.Mvc.Abstractions;
 using Microsoft.AspNetCore.Mvc.ModelBinding;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Names;
 
 /// <summary>A parameter, or a property of one, that ASP.NET Core fills from a named value of the request.</summary>
 /// <param name="Path">

@@ -1,10 +1,9 @@
 using System.Reflection;
 using System.Security.Claims;
 using System.Text.RegularExpressions;
-using Microsoft.AspNetCore.Http;
 using Part = System.Func<Microsoft.AspNetCore.Http.EndpointFilterInvocationContext, string>;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Names;
 
 /// <summary>A lock name with placeholders for the arguments of a method and for values of the request.</summary>
 internal sealed partial class NameTemplate

@@ -5,7 +5,7 @@ using System.Numerics;
 using System.Reflection;
 using System.Runtime.CompilerServices;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Names;
 
 /// <summary>
 /// Converts values to text for lock names. The text must be stable: equal values must give the same text on every

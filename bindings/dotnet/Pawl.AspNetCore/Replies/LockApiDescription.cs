@@ -1,12 +1,10 @@
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Metadata;
 using Microsoft.AspNetCore.Mvc;
 using Microsoft.AspNetCore.Mvc.ApiExplorer;
 using Microsoft.AspNetCore.Mvc.Controllers;
 using Microsoft.AspNetCore.Mvc.ModelBinding;
-using Microsoft.Extensions.DependencyInjection;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Replies;
 
 /// <summary>Lists 409 and 503 for each locked endpoint in OpenAPI, unless the endpoint describes them itself.</summary>
 /// <remarks>

@@ -1,8 +1,6 @@
 using Microsoft.AspNetCore.Diagnostics;
-using Microsoft.AspNetCore.Http;
-using Microsoft.Extensions.DependencyInjection;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Replies;
 
 /// <summary>
 /// Sends a <see cref="LockProblem"/> where <c>UseExceptionHandler</c> or the developer page would send 500.

@@ -1,7 +1,6 @@
-using Microsoft.AspNetCore.Builder;
 using Microsoft.AspNetCore.Mvc.Filters;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Replies;
 
 /// <summary>
 /// The outermost result filter. It sends a <see cref="LockProblem"/> directly, so that the application's filters cannot

@@ -1,7 +1,4 @@
-using Microsoft.Extensions.DependencyInjection;
-using Microsoft.Extensions.Logging;
-
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Replies;
 
 /// <summary>The log messages of the logger category "Pawl.AspNetCore.LockAttribute".</summary>
 internal static partial class RequestLog

@@ -1,7 +1,7 @@
 using System.IO.Pipelines;
 using Microsoft.AspNetCore.Http.Features;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Requests;
 
 /// <summary>
 /// Wraps the response body, and throws <see cref="LockLostException"/> when code is about to write to it after a lock

@@ -2,7 +2,7 @@ using System.IO.Pipelines;
 using Microsoft.AspNetCore.Http.Features;
 using Microsoft.AspNetCore.Server.Kestrel.Core.Features;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Requests;
 
 /// <summary>Lets a short chunked response of a locked request leave in one TCP segment.</summary>
 /// <remarks>

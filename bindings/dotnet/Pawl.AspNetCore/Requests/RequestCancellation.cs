@@ -1,6 +1,6 @@
 using Microsoft.AspNetCore.Http.Features;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Requests;
 
 /// <summary>
 /// Replaces <c>HttpContext.RequestAborted</c> with a token that is also canceled when a lock is lost, and that can be

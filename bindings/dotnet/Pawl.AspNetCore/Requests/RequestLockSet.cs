@@ -1,13 +1,11 @@
 using System.Net.WebSockets;
 using System.Runtime.ExceptionServices;
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
-using Microsoft.Extensions.DependencyInjection;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Requests;
 
 /// <summary>
-/// Keeps the locks of one HTTP request, and fails the request if one of them is lost. It is stored in
+/// Holds the locks of one HTTP request, and fails the request if one of them is lost. It is stored in
 /// <c>HttpContext.Features</c>.
 /// </summary>
 /// <remarks>
@@ -83,8 +81,8 @@ internal sealed class RequestLockSet : LockSet
 
     public override LockSet Request => this;
 
-    // The set does not keep a lock with LockScope.Action, but a commit in the endpoint or a filter relies on it too.
-    protected override IEnumerable<KeptLock> LocksInUse => watches.Select(watch => watch.Lock);
+    // The set does not contain a lock with LockScope.Action, but a commit in the endpoint or a filter relies on it too.
+    protected override IEnumerable<ScopedLock> LocksInUse => watches.Select(watch => watch.Lock);
 
     private bool IsWebSocket => http.Features.Get<IHttpWebSocketFeature>() is { IsWebSocketRequest: true };
 
@@ -168,7 +166,7 @@ internal sealed class RequestLockSet : LockSet
     /// Returns the matching semaphore permit that this HTTP request already holds, for example from an earlier run of
     /// the pipeline, or null. A semaphore is not reentrant, so acquiring again would take a second permit.
     /// </summary>
-    public KeptLock? FindPermit(ILockProvider provider, LockRequest request) =>
+    public ScopedLock? FindPermit(ILockProvider provider, LockRequest request) =>
         request.Limit is not null && Find(provider, request.NameArray[0]) is { } held
         && held.Request.Limit == request.Limit && held.Request.Names.SequenceEqual(request.Names)
             ? held
@@ -179,9 +177,9 @@ internal sealed class RequestLockSet : LockSet
     /// </summary>
     /// <param name="held">The endpoint's lock.</param>
     /// <param name="scope">With <see cref="LockScope.Action"/>, this method releases the lock afterwards.</param>
-    /// <param name="chain">Runs the filters and the endpoint.</param>
+    /// <param name="enclosing">Runs the filters and the endpoint.</param>
     /// <param name="isNew">True if the lock was just acquired, so that this set takes ownership of it.</param>
-    public async ValueTask<object?> RunAsync(KeptLock held, LockScope scope, EnclosingLocks chain, bool isNew)
+    public async ValueTask<object?> RunAsync(ScopedLock held, LockScope scope, EnclosingLocks enclosing, bool isNew)
     {
         ReentryFrame? frame = null;
         if (isNew)
@@ -206,7 +204,7 @@ internal sealed class RequestLockSet : LockSet
             {
                 if (held.Request is { Shared: false, Limit: null } && !HttpMethods.IsGet(http.Request.Method) && !HttpMethods.IsHead(http.Request.Method))
                     IgnoreDisconnect(untilResponseStarts: true);
-                result = await chain.RunAsync(LinkRequestAborted(watch));
+                result = await enclosing.RunAsync(LinkRequestAborted(watch));
             }
             catch (Exception error)
             {
@@ -330,7 +328,7 @@ internal sealed class RequestLockSet : LockSet
         }
     }
 
-    protected override async Task<KeptLock> AcquireFromStoreAsync(LockWait wait, LockRequest request)
+    protected override async Task<ScopedLock> AcquireFromStoreAsync(LockWait wait, LockRequest request)
     {
         if (request.MinHold > TimeSpan.Zero)
             IgnoreDisconnect(untilResponseStarts: false);
@@ -340,7 +338,7 @@ internal sealed class RequestLockSet : LockSet
         return held;
     }
 
-    private LossWatch AddWatch(KeptLock held, LockScope? endpointScope)
+    private LossWatch AddWatch(ScopedLock held, LockScope? endpointScope)
     {
         var watch = new LossWatch(held, endpointScope);
         lock (StateLock)
@@ -440,9 +438,9 @@ internal sealed class RequestLockSet : LockSet
     /// <summary>
     /// Tracks one lock whose loss fails the request, and whether that loss has been thrown to the application.
     /// </summary>
-    private sealed class LossWatch(KeptLock held, LockScope? endpointScope)
+    private sealed class LossWatch(ScopedLock held, LockScope? endpointScope)
     {
-        public KeptLock Lock => held;
+        public ScopedLock Lock => held;
         public LockScope? EndpointScope => endpointScope; // null for a lock of IScopedLocks
         public string[] Names => held.Request.NameArray;
         public ILockHandle Handle => held.Handle;

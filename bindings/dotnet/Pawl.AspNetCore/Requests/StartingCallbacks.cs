@@ -1,7 +1,6 @@
-using Microsoft.AspNetCore.Http;
 using Microsoft.AspNetCore.Http.Features;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Requests;
 
 /// <summary>
 /// Records the callbacks of <c>Response.OnStarting</c>, in which some applications commit, so that pawl can run them
@@ -66,5 +65,5 @@ internal sealed class StartingCallbacks(RequestLockSet locks, IHttpResponseFeatu
     /// The write that starts the response usually has <c>RequestAborted</c>, which the loss has canceled. Kestrel would
     /// abort the connection before the first byte, and the client would silently repeat the committed work.
     /// </remarks>
-    public Task RunAsync() => locks.RunAndThrowIfLostAsync(RunPendingAsync);
+    public Task RunAsync() => pending is null ? Task.CompletedTask : locks.RunAndThrowIfLostAsync(RunPendingAsync);
 }

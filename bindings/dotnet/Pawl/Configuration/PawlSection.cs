@@ -2,7 +2,7 @@ using System.Globalization;
 using Microsoft.Extensions.Configuration;
 using Microsoft.Extensions.Options;
 
-namespace Pawl;
+namespace Pawl.Configuration;
 
 /// <summary>
 /// Reads <see cref="PawlOptions"/> from a configuration section. The standard configuration binder is not used, because

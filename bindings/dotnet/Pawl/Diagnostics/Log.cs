@@ -1,12 +1,10 @@
 using Microsoft.Extensions.Logging;
 
-namespace Pawl;
+namespace Pawl.Diagnostics;
 
 /// <summary>The log messages of the logger category "Pawl".</summary>
 internal static partial class Log
 {
-    private const int LibraryEventBase = 100;
-
     public const string SlowWorkAdvice =
         "For longer work, raise MaxHold in the LockRequest, in PawlOptions or in a scheduled job's options, or MaxHoldSeconds in [Lock]";
     public const string MissedReleaseAdvice =
@@ -17,13 +15,6 @@ internal static partial class Log
         + " for each job, row or event, and call BindToScope on it";
     public const string LongTransactionAdvice = "Its transaction has not ended, and keeps the lock until then. Raise MaxHold,"
         + " or set OutlastTransaction = false if the lock does not protect the transaction's data";
-
-    /// <summary>
-    /// Writes one of libpawl's log lines to the logger. The event id is 100 plus the kind of the line, so every kind
-    /// has its own id, even a kind that a later version of libpawl adds.
-    /// </summary>
-    public static void Library(this ILogger logger, LogLevel level, LogKind kind, string line) =>
-        logger.Log(level, new EventId(LibraryEventBase + (int)kind, kind.ToString()), "{Line}", line);
 
     [LoggerMessage(2, LogLevel.Error, "Lock {LockName} with token {FencingToken} was lost: {Reason}, because {Cause}")]
     public static partial void LockLost(this ILogger logger, string lockName, long fencingToken, LockLossReason reason, string cause);

@@ -3,7 +3,7 @@ using System.Text;
 using System.Text.Unicode;
 using Microsoft.Extensions.Logging;
 
-namespace Pawl;
+namespace Pawl.Diagnostics;
 
 /// <summary>Escapes messages, so that a lock name from a web client cannot forge a log line or control a terminal.</summary>
 internal static class Printable

@@ -2,7 +2,7 @@ using System.Diagnostics;
 using System.Diagnostics.Metrics;
 using System.Runtime.CompilerServices;
 
-namespace Pawl;
+namespace Pawl.Diagnostics;
 
 /// <summary>Records metrics and trace spans, through the meter and the activity source named "Pawl".</summary>
 /// <remarks>
@@ -39,11 +39,10 @@ internal sealed class Telemetry(Meter meter)
     /// Returns the telemetry on the factory's meter, or on a process-wide meter if there is no factory.
     /// </summary>
     /// <remarks>The factory disposes its own meter. Providers that use the same meter share its instruments.</remarks>
-    public static Telemetry For(IMeterFactory? factory) => ByMeter.GetValue(MeterOf(factory), meter =>
+    public static Telemetry For(IMeterFactory? factory, Func<Telemetry, long> countLongHolds) => ByMeter.GetValue(MeterOf(factory), meter =>
     {
         var telemetry = new Telemetry(meter);
-        meter.CreateObservableGauge("pawl.lock.long_holds",
-            () => LockHandle.ProvidersWithLongHolds().Where(provider => provider.Telemetry == telemetry).Sum(provider => provider.LongHoldCount),
+        meter.CreateObservableGauge("pawl.lock.long_holds", () => countLongHolds(telemetry),
             "{lock}", "Locks without a MaxHold that are held for over 180 s, and that others want.");
         return telemetry;
     });
@@ -53,7 +52,7 @@ internal sealed class Telemetry(Meter meter)
     /// <summary>
     /// Starts the counters that alerts use at zero. Prometheus sees no increase in a series that begins with 1.
     /// </summary>
-    public void StartCounters()
+    public Telemetry StartCounters()
     {
         waitFailures.Add(0, TimeoutTag);
         waitFailures.Add(0, StoreErrorTag);
@@ -62,16 +61,28 @@ internal sealed class Telemetry(Meter meter)
             foreach (var reason in Enum.GetValues<LockLossReason>())
                 lost.Add(0, ModeTag(mode), new("pawl.loss.reason", NameOf(reason)));
         }
+        return this;
     }
-
-    public void CountTimeout() => waitFailures.Add(1, TimeoutTag);
-
-    public void CountStoreError() => waitFailures.Add(1, StoreErrorTag);
 
     public static Phase BeginWait(LockRequest request) => new(request, StartSpan("pawl.acquire", request));
 
-    public void EndWait(Phase wait, string outcome, Exception? error = null) =>
-        wait.End(waitDuration, outcome, error?.Message);
+    /// <param name="wait">The result of <see cref="BeginWait"/>.</param>
+    /// <param name="granted">False if the lock was busy.</param>
+    /// <param name="isTry">True for an acquire that does not wait. It expects a busy lock, so that is no timeout.</param>
+    public void EndWait(Phase wait, bool granted, bool isTry)
+    {
+        wait.End(waitDuration, granted ? "acquired" : "busy", error: null);
+        if (!granted && !isTry)
+            waitFailures.Add(1, TimeoutTag);
+    }
+
+    public void EndWait(Phase wait, Exception error)
+    {
+        var canceled = error is OperationCanceledException;
+        wait.End(waitDuration, canceled ? "canceled" : "error", canceled ? null : error.Message);
+        if (error is LockStoreException)
+            waitFailures.Add(1, StoreErrorTag);
+    }
 
     /// <summary>Counts a lock as held, and starts the span that lasts until its release.</summary>
     /// <remarks>

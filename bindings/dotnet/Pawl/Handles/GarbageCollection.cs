@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Handles;
 
 /// <summary>Finds dropped handles with a background collection. An idle process might otherwise run none for hours.</summary>
 internal static class GarbageCollection

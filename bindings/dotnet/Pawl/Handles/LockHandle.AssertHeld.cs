@@ -1,7 +1,7 @@
 using System.Data.Common;
 using System.Text;
 
-namespace Pawl;
+namespace Pawl.Handles;
 
 // Implements AssertHeld, which checks a lock inside the application's own PostgreSQL transaction. libpawl generates the
 // SQL, and this file runs it and translates its errors.
@@ -98,5 +98,5 @@ internal sealed partial class LockHandle
     };
 
     private LockUsageException CreateUsageException(string reason, Exception cause) =>
-        new($"Lock '{request}': {reason}.", cause) { LockName = request.ToString() };
+        LockUsageException.For(request, $"Lock '{request}': {reason}.", cause);
 }

@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Handles;
 
 // Tells libpawl which default maximum hold time applies: 180 s in a running HTTP request and for a handle that the
 // application has dropped, and otherwise 24 hours.
@@ -12,27 +12,20 @@ internal sealed partial class LockHandle
 
     private bool isLongHold;
 
-    /// <summary>Returns the providers that have a long hold.</summary>
-    public static IEnumerable<LockProvider> ProvidersWithLongHolds() =>
-        Active.Select(entry => entry.Value).Where(handle => handle.isLongHold).Select(handle => handle.Provider).Distinct();
+    /// <summary>Returns the number of long holds that others want, in the providers that report to the telemetry.</summary>
+    public static long CountLongHolds(Telemetry telemetry) => All.Where(handle => handle.isLongHold && handle.Provider.Telemetry == telemetry)
+        .Select(handle => handle.Provider).Distinct().Sum(provider => provider.LongHoldCount);
 
     /// <summary>Gives the long limit to the handles that outlive a request. Call it once the request has ended.</summary>
     public static void Outlive(LockSet request)
     {
         if (!request.HasOpenHandles)
             return;
-        foreach (var (_, handle) in Active)
+        foreach (var handle in All)
         {
             if (handle.runningRequest == request)
                 handle.OutliveEndedRequest();
         }
-    }
-
-    /// <summary>Returns the object to give to the application.</summary>
-    public ILockHandle Deliver()
-    {
-        OutliveEndedRequest(); // it may have ended during the wait
-        return MayBeReturned ? returned = new(this) : this;
     }
 
     private void JoinRequest()

@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Handles;
 
 // Reports a loss that the application's database has found, through Fence or AssertHeld.
 internal sealed partial class LockHandle

@@ -1,6 +1,6 @@
 using System.Collections.Concurrent;
 
-namespace Pawl;
+namespace Pawl.Handles;
 
 /// <summary>
 /// Cancels the <c>LostToken</c> of lost locks on dedicated threads. A cancellation runs the application's callbacks,

@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Handles;
 
 /// <summary>
 /// A handle as the application gets it. pawl itself refers to the <see cref="LockHandle"/> behind it, so the garbage

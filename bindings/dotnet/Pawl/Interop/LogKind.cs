@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Interop;
 
 /// <summary>
 /// The subject of a libpawl log line. It mirrors <c>enum pawl_log_kind</c>. Applications see the member names as the

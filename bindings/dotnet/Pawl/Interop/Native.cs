@@ -3,7 +3,7 @@ using System.Runtime.InteropServices;
 using System.Text.RegularExpressions;
 using Microsoft.Win32.SafeHandles;
 
-namespace Pawl;
+namespace Pawl.Interop;
 
 #pragma warning disable CS0649 // libpawl assigns these fields
 
@@ -31,7 +31,7 @@ internal static unsafe partial class Native
     public const int LOG_ERROR = 1, LOG_WARN = 2, LOG_INFO = 3, LOG_DEBUG = 4;
     public const int LABEL_MAX = 96, NAMES_MAX = 256, LIMIT_MAX = 10000;
     public const uint EAGER = 2, NO_RENEW = 1, SHORT_HOLD = 2, FORCE_NOW = 1, LIST_TRACES = 2, REDACT_REMOVE = 1, DIAGNOSE_READ_ONLY = 1, DIAGNOSE_PRODUCTION = 2, CAP_MIN_HOLD = 8;
-    public const uint DIAGNOSE_REFUSALS = 8;
+    public const uint DIAGNOSE_HISTORY = 4, DIAGNOSE_REFUSALS = 8;
     public const long FOREVER = -1, NO_WAIT = -2, NO_GRACE = -2;
     public const long LEASE_MIN_MS = 100, LEASE_MAX_MS = 3600000, WAIT_MAX_MS = 604800000, MAX_HOLD_MAX_MS = 2592000000;
 
@@ -117,6 +117,15 @@ internal static unsafe partial class Native
         public Finding** findings;
     }
 
+    public struct Stats
+    {
+        public nuint size;
+        public long acquires, reentries, waits, busy, canceled, failed, releases, renewals, late_renewals, failed_renewals;
+        public long lost_taken, lost_expired, lost_unreachable, lost_max_hold, lost_revoked, connects, commands, held, waiting;
+        public fixed long wait_ms[21], hold_ms[21]; // each is a struct pawl_hist
+        public long long_holds;
+    }
+
     static Native() => NativeLibrary.SetDllImportResolver(typeof(Native).Assembly, Load);
 
     private static nint Load(string name, Assembly assembly, DllImportSearchPath? searchPath)
@@ -191,6 +200,8 @@ internal static unsafe partial class Native
     public static partial int pawl_client_dispatch(ClientPointer client, long waitMs);
     [LibraryImport(Library)]
     public static partial uint pawl_client_capabilities(ClientPointer client);
+    [LibraryImport(Library)]
+    public static partial int pawl_client_stats(ClientPointer client, Stats* stats);
     [LibraryImport(Library, StringMarshalling = StringMarshalling.Utf8)]
     public static partial int pawl_url_redact(string url, uint flags, byte* buffer, nuint size);
     [LibraryImport(Library)]
@@ -253,7 +264,6 @@ internal static unsafe partial class Native
     public static partial long pawl_lock_lease_ms(LockPointer handle);
     [LibraryImport(Library)]
     public static partial long pawl_lock_max_hold_ms(LockPointer handle);
-
     [LibraryImport(Library)]
     public static partial int pawl_lock_set_short_hold(LockPointer handle, int is_short);
     [LibraryImport(Library)]

@@ -1,6 +1,6 @@
 using System.Runtime.InteropServices;
 
-namespace Pawl;
+namespace Pawl.Interop;
 
 /// <summary>
 /// Represents an asynchronous libpawl call as a task. Awaiters continue on the thread pool, so that application code
@@ -33,12 +33,12 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
     public static Task<Result> Start<TState>(ClientPointer client, bool blocking, TState state, Func<TState, nint, int> start)
     {
         var call = new NativeCall(blocking);
-        var arg = GCHandle.ToIntPtr(GCHandle.Alloc(call));
-        var keptOpen = false;
+        var arg = GCHandle<NativeCall>.ToIntPtr(new(call));
+        var isReferenced = false;
         try
         {
             // Keep the client open while the call starts. A call that starts during the close might never complete.
-            client.DangerousAddRef(ref keptOpen);
+            client.DangerousAddRef(ref isReferenced);
             if (start(state, arg) is var code and not Native.OK)
                 Take(arg).SetResult(Result.Of(code));
         }
@@ -48,7 +48,7 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
         }
         finally
         {
-            if (keptOpen)
+            if (isReferenced)
                 client.DangerousRelease();
         }
         // With a nearby store, the result can be here already. The caller then continues without a thread switch.
@@ -84,10 +84,8 @@ internal sealed class NativeCall(bool blocking) : TaskCompletionSource<Result>
 
     private static NativeCall Take(nint arg)
     {
-        var handle = GCHandle.FromIntPtr(arg);
-        var call = (NativeCall)handle.Target!;
-        handle.Free();
-        return call;
+        using var handle = GCHandle<NativeCall>.FromIntPtr(arg);
+        return handle.Target;
     }
 
     private static void Complete(nint arg, Result result)

@@ -2,7 +2,7 @@ using System.Collections.Concurrent;
 using System.Runtime.InteropServices;
 using Microsoft.Extensions.Logging;
 
-namespace Pawl;
+namespace Pawl.Interop;
 
 /// <summary>A libpawl client and its dispatch thread.</summary>
 /// <remarks>
@@ -18,10 +18,14 @@ namespace Pawl;
 /// </remarks>
 internal sealed class NativeClient
 {
+    // The event id of a log line is this number plus the line's kind, so even a kind that a later libpawl adds has its own.
+    private const int FirstEventId = 100;
+
     private static readonly TimeSpan CredentialsTimeout = TimeSpan.FromSeconds(30);
 
     private readonly ILogger logger;
     private readonly Func<CancellationToken, ValueTask<StoreCredentials>>? credentials;
+    private readonly Func<NativeClient, string, string> getMaxHoldAdvice;
     private readonly Thread dispatcher;
     private readonly ConcurrentQueue<Action> posted = new();
     private readonly TaskCompletionSource closing = new();
@@ -31,11 +35,11 @@ internal sealed class NativeClient
     private bool canWake;
 
     private volatile Task lastReport = Task.CompletedTask;
-    private GCHandle self;
+    private GCHandle<NativeClient> self;
 
-    public unsafe NativeClient(string url, PawlOptions options, ILogger logger)
+    public unsafe NativeClient(string url, PawlOptions options, ILogger logger, Func<NativeClient, string, string> getMaxHoldAdvice)
     {
-        (this.logger, credentials) = (logger, options.Credentials);
+        (this.logger, credentials, this.getMaxHoldAdvice) = (logger, options.Credentials, getMaxHoldAdvice);
         var native = new Native.ClientOptions
         {
             size = Native.Sizes,
@@ -50,7 +54,7 @@ internal sealed class NativeClient
             credentials = credentials is null ? null : &OnCredentials,
             prefix = Marshal.StringToCoTaskMemUTF8(string.IsNullOrEmpty(options.Prefix) ? null : options.Prefix),
         };
-        native.log_arg = native.credentials_arg = GCHandle.ToIntPtr(self = GCHandle.Alloc(this));
+        native.log_arg = native.credentials_arg = GCHandle<NativeClient>.ToIntPtr(self = new(this));
         try
         {
             Result.Of(Native.pawl_client_open(url, native, out var client)).ThrowIfFailed();
@@ -58,7 +62,7 @@ internal sealed class NativeClient
         }
         catch
         {
-            self.Free();
+            self.Dispose();
             throw;
         }
         finally
@@ -153,10 +157,10 @@ internal sealed class NativeClient
         Pointer.Dispose();
         Pointer.Closed.Wait();
         RunPosted();
-        self.Free();
+        self.Dispose();
     }
 
-    private static NativeClient From(nint arg) => (NativeClient)GCHandle.FromIntPtr(arg).Target!;
+    private static NativeClient From(nint arg) => GCHandle<NativeClient>.FromIntPtr(arg).Target;
 
     [UnmanagedCallersOnly]
     private static void OnLog(nint arg, int nativeLevel, LogKind kind, nint text)
@@ -173,13 +177,13 @@ internal sealed class NativeClient
             _ => LogLevel.Debug,
         };
         if (kind == LogKind.MaxHoldNear)
-            line += $". {LockHandle.GetMaxHoldAdvice(client, line)}";
+            line += $". {client.getMaxHoldAdvice(client, line)}";
         else if (kind == LogKind.LongHold)
             line += $", with {Log.LongHoldAdvice}";
         // Wait until the previous log entry is written. If the logger blocks, new lines then stay in libpawl's bounded
         // queue, instead of piling up here without a limit.
         Task.WaitAny(client.lastReport, client.closing.Task);
-        client.Report(() => client.logger.Library(level, kind, line));
+        client.Report(() => client.logger.Log(level, new EventId(FirstEventId + (int)kind, kind.ToString()), "{Line}", line));
     }
 
     [UnmanagedCallersOnly]

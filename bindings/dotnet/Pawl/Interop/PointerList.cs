@@ -1,6 +1,6 @@
 using System.Runtime.InteropServices;
 
-namespace Pawl;
+namespace Pawl.Interop;
 
 /// <summary>Keeps native objects alive until it is disposed. It leaves out those that are freed already.</summary>
 internal readonly struct PointerList : IDisposable

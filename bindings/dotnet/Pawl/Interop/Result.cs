@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Interop;
 
 /// <summary>
 /// The result code of a libpawl call, its error detail, and the native object that it returned, if any.

@@ -1,41 +1,41 @@
 using System.Collections.Immutable;
 
-namespace Pawl;
+namespace Pawl.Reentry;
 
-/// <summary>
-/// A method and everything that it calls or starts, as seen by an <c>AsyncLocal</c>. This class knows the frames of the
-/// caller's flow, and the threads that are running each flow.
-/// </summary>
+/// <summary>Records which frames the calling code has inherited, and which threads are running code that has inherited a frame.</summary>
+/// <remarks>
+/// The frames are in an <c>AsyncLocal</c>. After <c>await locks.AcquireAsync("a"); _ = SellAsync();</c> both the method and
+/// <c>SellAsync</c> have the frame of "a", but the method's own caller does not.
+/// </remarks>
 internal static class AsyncFlow
 {
     private static readonly AsyncLocal<Link?> Innermost = new(OnChanged);
 
-    // Each thread that has run a flow with a frame or a lock set.
+    // Each thread that has run code with a frame or a lock set.
     private static ImmutableArray<Worker> workers = [];
 
     [ThreadStatic]
     private static Worker? currentWorker;
 
-    /// <summary>The frames of the caller's flow that have not ended, innermost first.</summary>
+    /// <summary>The caller's frames that have not ended, innermost first.</summary>
     public static IEnumerable<ReentryFrame> Frames => SkipEnded(Innermost.Value) is { } link ? FramesFrom(link) : [];
 
-    /// <summary>Adds the frame to the caller's flow, until the enclosing async method returns.</summary>
+    /// <summary>Gives the frame to the caller and to the code that it calls or starts, until the enclosing async method returns.</summary>
     public static void Add(ReentryFrame frame)
     {
         var outer = SkipEnded(Innermost.Value);
-        // One holder is enough for a transaction. Otherwise a loop would add a frame for each lock that it keeps.
-        if (frame.Transaction is not null && outer?.Frame.Transaction == frame.Transaction)
+        if (outer is not null && frame.Replaces(outer.Frame))
             outer = SkipEnded(outer.Outer);
         Innermost.Value = new(frame, outer);
     }
 
     /// <summary>
-    /// Returns the threads, including blocked ones, that are now in a flow that has the frame. For a frame that a
-    /// request only keeps, and for that of a scope, those are all of its threads.
+    /// Returns the threads, including blocked ones, that are now running code that has the frame. For the frame of a
+    /// scoped lock or of a scope, those are all threads of that request or scope.
     /// </summary>
     public static IEnumerable<Thread> ThreadsOf(ReentryFrame frame) => workers
         .Where(worker => frame.Scope is { } scope ? (worker.Scope ?? worker.LockSet?.Work)?.IsWithin(scope) == true
-            : frame.IsKept ? worker.LockSet?.Request == frame.LockSet : Contains(worker.Flow, frame))
+            : frame.IsScoped ? worker.LockSet?.Request == frame.LockSet : Contains(worker.Flow, frame))
         .Select(worker => worker.Thread);
 
     /// <summary>Called on a thread each time its <see cref="LockSet.Current"/> changes.</summary>
@@ -44,7 +44,7 @@ internal static class AsyncFlow
     /// <summary>Called on a thread each time its <see cref="WorkScope.Current"/> changes.</summary>
     public static void OnScopeChanged(WorkScope? current) => (currentWorker ??= AddWorker()).Scope = current;
 
-    // Runs each time a thread enters or leaves a flow with a frame, so the usual case must take constant time.
+    // Runs each time a thread starts or stops running code with a frame, so the usual case must take constant time.
     private static void OnChanged(AsyncLocalValueChangedArgs<Link?> change)
     {
         (currentWorker ??= AddWorker()).Flow = change.CurrentValue;
@@ -89,7 +89,7 @@ internal static class AsyncFlow
     }
 
     /// <summary>
-    /// A node in a flow's chain of frames. It is separate from the frame because one frame can be in several chains,
+    /// A node in a linked list of frames. It is separate from the frame because one frame can be in several lists,
     /// such as those of an async decorator of the provider and of its caller.
     /// </summary>
     private sealed class Link(ReentryFrame frame, Link? outer)
@@ -98,7 +98,7 @@ internal static class AsyncFlow
         public Link? Outer { get; set; } = outer;
 
         /// <summary>
-        /// False if no thread holds this frame or an outer one, so that a deep chain need not be searched.
+        /// False if no thread holds this frame or an outer one, so that a long list need not be searched.
         /// </summary>
         public bool HasBlockingHolder { get; } = frame.Holder is BlockingHolder || outer is { HasBlockingHolder: true };
     }

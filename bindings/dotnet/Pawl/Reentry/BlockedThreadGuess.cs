@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Reentry;
 
 /// <summary>
 /// Decides whether a thread that is blocked until a nested acquire ends may be working for the holder. This class has
@@ -8,10 +8,10 @@ namespace Pawl;
 /// .NET records neither which thread blocks on a task, nor which state machine a thread has resumed. To refuse all such
 /// threads would deadlock plain nested calls. So a thread counts as the holder's unless one of these holds:
 /// <list type="number">
-/// <item>The holder is a thread, and has left its flow, or is not blocked.</item>
+/// <item>The holder is a thread, and that thread is running unrelated code, or is not blocked.</item>
 /// <item>The acquire's caller is the blocked thread, its whole stack is known, and nobody waits for it.</item>
 /// <item>The holder has been seen to wait for something else.</item>
-/// <item>The holder is running on another thread, and no thread of its flow is blocked.</item>
+/// <item>The holder is running on another thread, and no thread with code that the holder has started is blocked.</item>
 /// </list>
 /// Create it on the thread that calls the acquire.
 /// </remarks>

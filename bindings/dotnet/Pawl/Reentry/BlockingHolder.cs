@@ -1,15 +1,15 @@
-namespace Pawl;
+namespace Pawl.Reentry;
 
 /// <summary>A holder that pawl knows only by its thread, such as the caller of a blocking acquire.</summary>
 /// <remarks>
-/// The thread leaves the holder's flow for good at an await, and the pool can then run one of the holder's tasks on it.
-/// It also leaves for a moment to run another flow's callback, as in <c>CancellationTokenSource.Cancel</c>. .NET
-/// reports both ways back into the flow alike. But only the holder goes on in the application's code that lies below
-/// that report on the stack: a task runs above the runtime's method that made the report.
+/// In <c>using (locks.Acquire("a")) { _ = Task.Run(Sell); await task; }</c> the pool can run <c>Sell</c> on the holder's thread.
+/// In <c>using (locks.Acquire("a")) { source.Cancel(); Sell(); }</c> the holder itself calls <c>Sell</c>, after foreign callbacks.
+/// Both times, .NET only reports that the thread has the holder's <c>AsyncLocal</c> values again. The stack tells them apart:
+/// only in the second case has the application's code below the runtime's frames moved on since that report.
 /// </remarks>
 internal sealed class BlockingHolder
 {
-    // The stack at the thread's last way back into the holder's flow. Null if it has never left.
+    // The stack when the thread last got the holder's AsyncLocal values back. Null if it has always had them.
     private CallStack? cameBackAt;
 
     public Thread Thread { get; } = Thread.CurrentThread;
@@ -21,7 +21,7 @@ internal sealed class BlockingHolder
     public bool IsCalling =>
         Thread == Thread.CurrentThread && (cameBackAt is null || new CallStack().HasReturnedFrom(cameBackAt));
 
-    /// <summary>Called on the holder's thread when that thread enters the holder's flow again.</summary>
+    /// <summary>Called on the holder's thread when that thread gets the holder's <c>AsyncLocal</c> values back.</summary>
     public void OnThreadCameBack(CallStack stack)
     {
         // A task that has landed on the thread can run a callback too. That must not make it look like the holder.

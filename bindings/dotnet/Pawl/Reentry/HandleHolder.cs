@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Reentry;
 
 /// <summary>Finds out whether the calling code works for the method that has a handle.</summary>
 internal static class HandleHolder
@@ -11,13 +11,13 @@ internal static class HandleHolder
     /// <param name="innermost">The acquire's task, or the continuation that awaits it.</param>
     public static void RecordReceiver(LockHandle handle, object? innermost)
     {
-        if (handle is { MayBeReturned: true, Use: not null } && EfListener.IsEfInUse)
+        if (handle is { MayBeReturned: true, Transactions.NeedsHolder: true })
             handle.Receiver ??= AwaitChain.EnumerateCallers(innermost).FirstOrDefault(caller => !MayReturnHandle(caller));
     }
 
     /// <summary>Returns whether an async wrapper has returned the handle to the calling code, or to one of its callers.</summary>
     /// <param name="handle">The handle.</param>
-    /// <param name="isInCallersFlow">Tells, in another context, whether that is the caller's flow or has started it.</param>
+    /// <param name="isInCallersFlow">Tells, in another context, whether that context belongs to the caller or to code that has started it.</param>
     public static bool HasReceived(LockHandle handle, Func<bool> isInCallersFlow)
     {
         if (handle.Receiver is not { IsCompleted: false } receiver)

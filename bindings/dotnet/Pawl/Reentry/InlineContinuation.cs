@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Reentry;
 
 /// <summary>
 /// Resumes a method that has suspended only so that pawl learns its identity. That saves a trip through the thread pool.

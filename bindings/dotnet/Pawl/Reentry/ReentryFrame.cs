@@ -1,11 +1,11 @@
-namespace Pawl;
+namespace Pawl.Reentry;
 
 /// <summary>
 /// One level of nesting in a held lock. The first acquire creates the root frame, and each re-entry creates a child of
 /// the frame that it re-enters. The frames decide which code may re-enter the lock.
 /// </summary>
-/// <remarks>A frame admits one re-entry at a time. See <see cref="Reentry"/> for the rule.</remarks>
-internal sealed class ReentryFrame
+/// <remarks>A frame admits one re-entry at a time. See <see cref="ReentryRule"/> for the rule.</remarks>
+internal class ReentryFrame
 {
     /// <summary>
     /// The timeout for an acquire that should not wait, but must still re-enter the caller's own lock. Zero cannot be
@@ -44,16 +44,13 @@ internal sealed class ReentryFrame
             parent?.child = this;
     }
 
-    /// <summary>Creates a frame without a lock, for a holder of the locks that the transaction keeps.</summary>
-    public ReentryFrame(TransactionLocks transaction) => (root, Transaction, waiters) = (this, transaction, transaction.Waiters);
+    /// <summary>Creates a frame without a lock, which only lets an acquire find out whether the holder is waiting for it.</summary>
+    protected ReentryFrame(ReentryWaiters waiters) => (root, this.waiters) = (this, waiters);
 
-    /// <summary>See <see cref="KeptLockEntry"/>. Null in the frame of a lock.</summary>
-    public TransactionLocks? Transaction { get; }
-
-    /// <summary>The scope whose work is the holder of this frame without a lock. Such a frame is in no flow.</summary>
+    /// <summary>The scope whose work is the holder of this frame without a lock. No method inherits such a frame.</summary>
     public WorkScope? Scope { get; init; }
 
-    public bool HasEnded => handle is null && Transaction is not { HasEnded: false };
+    public virtual bool HasEnded => handle is null;
 
     /// <summary>The handle whose lock a nested acquire re-enters. Null if the frame has ended, or has no lock.</summary>
     public LockHandle? Handle => handle;
@@ -65,27 +62,15 @@ internal sealed class ReentryFrame
     /// Who works under this frame: a task, the continuation with which a method awaited the acquire, or a
     /// <see cref="BlockingHolder"/>.
     /// </summary>
-    public object? Holder
-    {
-        get => Scope is null ? holder : KeptLockEntry.HolderOf(Scope, Transaction!);
-        set => holder = value;
-    }
+    public virtual object? Holder { get => holder; set => holder = value; }
 
-    /// <summary>True if a request or scope keeps this frame, so that no method works directly under it.</summary>
-    public bool IsKept { get; set; }
+    /// <summary>True for a scoped lock: a request or scope holds it, and no method works directly under this frame.</summary>
+    public bool IsScoped { get; set; }
 
     /// <summary>
     /// True while tasks may re-enter this frame although pawl cannot see that the holder waits for them.
     /// </summary>
     public bool IsLent => Volatile.Read(ref loans) > 0;
-
-    /// <summary>
-    /// The transaction of the last task that borrowed this frame. Other borrowers wait until it has ended.
-    /// </summary>
-    public TransactionLocks? BorrowersTransaction { get; set; }
-
-    /// <summary>The caller's transaction at the begin of the last loan. The borrowers that share it need not wait for its end.</summary>
-    public TransactionLocks? LendersTransaction { get; private set; }
 
     /// <summary>True while a re-entry holds the semaphore of this exclusive frame.</summary>
     public bool IsReentered => Volatile.Read(ref semaphore) is { CurrentCount: 0 };
@@ -132,18 +117,18 @@ internal sealed class ReentryFrame
     /// True while a re-entry into this exclusive frame is still running. It is used to warn about a task that outlives
     /// the holder.
     /// </summary>
-    /// <remarks>A re-entry that a request or scope only keeps is not running, but one inside it can be.</remarks>
-    public bool HasReentry => child is { handle: not null, IsKept: false } or { HasReentry: true };
+    /// <remarks>A re-entry that has become a scoped lock is not running, but one inside it can be.</remarks>
+    public bool HasReentry => child is { handle: not null, IsScoped: false } or { HasReentry: true };
 
     /// <summary>
-    /// Returns the frames of the locks that the caller's async flow, scope or request holds, whether or not the caller
+    /// Returns the frames of the locks that the calling code, its scope or its request holds, whether or not the caller
     /// may re-enter them.
     /// </summary>
     public static IEnumerable<ReentryFrame> OfCaller() =>
         AsyncFlow.Frames.Concat(LockSet.Current?.LocksWithRequest.Select(held => held.Frame).OfType<ReentryFrame>() ?? []);
 
     /// <summary>
-    /// Returns the frame that an acquire should re-enter, or null if the caller's async flow and scope have no lock
+    /// Returns the frame that an acquire should re-enter, or null if the calling code and its scope have no lock
     /// with one of the requested names that it may re-enter.
     /// </summary>
     public static ReentryFrame? Find(LockProvider provider, LockRequest request)
@@ -174,7 +159,7 @@ internal sealed class ReentryFrame
         // its names, and then already holds the semaphore of the outer frame.
         var innermost = AsyncFlow.Frames.FirstOrDefault(IsUsable);
 
-        // Prefer a deeper frame that the caller's request or scope keeps. Such a frame holds its parent's semaphore
+        // Prefer a deeper frame that the caller's request or scope holds. Such a frame holds its parent's semaphore
         // until the scope ends, so a caller that waited on the parent would wait for its own request.
         foreach (var frame in LockSet.CurrentFrames)
         {
@@ -196,6 +181,9 @@ internal sealed class ReentryFrame
         var modesConflict = request.Limit is null or 1 && !(IsReadOnly && request.Shared);
         return isSameLock && modesConflict && handle?.OwnerUnlessDisposed is { } holder && holder != owner;
     }
+
+    /// <summary>Returns whether a method that gets this frame no longer needs the other one.</summary>
+    public virtual bool Replaces(ReentryFrame other) => false;
 
     public bool HasSameRootAs(ReentryFrame other) => root == other.root;
 
@@ -221,16 +209,11 @@ internal sealed class ReentryFrame
     public void RefuseUpgrade(LockRequest request)
     {
         if (IsReadOnly && !request.Shared)
-        {
-            throw new LockUsageException($"Lock '{request}': a reader cannot upgrade. Release the lock first.")
-            {
-                LockName = request.ToString(),
-            };
-        }
+            throw LockUsageException.For(request, $"Lock '{request}': a reader cannot upgrade. Release the lock first.");
     }
 
     /// <summary>
-    /// Re-enters this frame from the caller's async flow, and returns the child frame, which the caller must end. Call
+    /// Re-enters this frame for the calling method, and returns the child frame, which the caller must end. Call
     /// it before any other task can see this frame, so that the semaphore is free and the call does not block.
     /// </summary>
     public ReentryFrame BeginFirstReentry()
@@ -242,21 +225,21 @@ internal sealed class ReentryFrame
     }
 
     /// <summary>
-    /// Returns the frame whose holder works under this one: this frame, or the nearest outer one if a request or scope
-    /// only keeps this one. Null if there is none.
+    /// Returns the frame whose holder works under this one: this frame, or the nearest outer one if this is the frame
+    /// of a scoped lock. Null if there is none.
     /// </summary>
     public ReentryFrame? FindWorkingFrame()
     {
         var working = this;
-        while (working is { IsKept: true } || (working is { handle: null } && working != this))
+        while (working is { IsScoped: true } || (working is { handle: null } && working != this))
             working = working.parent;
         return working;
     }
 
-    /// <summary>Lets any task that has this frame in its flow re-enter it, until <see cref="EndLoan"/>.</summary>
+    /// <summary>Lets any task that has inherited this frame re-enter it, until <see cref="EndLoan"/>.</summary>
     public void BeginLoan()
     {
-        LendersTransaction = WorkScope.OnlyTransaction;
+        handle?.Transactions.OnLent(this);
         Interlocked.Increment(ref loans);
         waiters?.WakeAll();
     }
@@ -264,11 +247,11 @@ internal sealed class ReentryFrame
     public void EndLoan()
     {
         if (Interlocked.Decrement(ref loans) == 0 && HasReentry && handle is { } held)
-            held.Provider.ReportOutlivingReentry(held.Request);
+            held.Provider.WarnOnce(Log.ReentryOutlivesHolder, held.Request);
     }
 
     /// <summary>
-    /// Adds this frame to the caller's async flow, so that nested calls can re-enter the lock. As with any
+    /// Gives this frame to the calling method, so that nested calls can re-enter the lock. As with any
     /// <c>AsyncLocal</c>, the change is lost when the enclosing async method returns.
     /// </summary>
     /// <param name="holder">See <see cref="Holder"/>. Null stands for the calling thread.</param>

@@ -1,6 +1,6 @@
 using System.Diagnostics;
 
-namespace Pawl;
+namespace Pawl.Reentry;
 
 /// <summary>How a <see cref="ReentryWait"/> has ended.</summary>
 internal enum Admission
@@ -38,7 +38,7 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
 
     private readonly long start = Stopwatch.GetTimestamp();
 
-    // The frame whose holder must be waiting. Null stands for the HTTP request that keeps the lock.
+    // The frame whose holder must be waiting. Null stands for the HTTP request that holds a scoped lock.
     private ReentryFrame? working;
     private volatile Task? ownTask;
     private volatile TaskCompletionSource? wakeUp;
@@ -56,7 +56,7 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
 
     private object? Holder => working is null ? frame.LockSet?.Holder : working.Holder;
 
-    // A thread that has left the holder's flow can be running a task that shares only the holder's request.
+    // After the holder's await, its thread can run a task that belongs to the same request, but was not started by the holder.
     private bool IsCalledByBlockingHolder =>
         Holder is BlockingHolder { IsCalling: true } && (working is null or { Scope: not null } || AsyncFlow.Frames.Contains(working));
 
@@ -65,14 +65,14 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
     private bool IsLent => frame.IsLent || working is { IsLent: true };
 
     /// <param name="throughScope">
-    /// True for a call of <see cref="IScopedLocks"/>, which may use a lock that its scope only keeps.
+    /// True for a call of <see cref="IScopedLocks"/>, which may use a scoped lock while no method works under it.
     /// </param>
     public Task<Admission> RunAsync(bool throughScope)
     {
         working = frame.FindWorkingFrame();
         var needsProof = !frame.IsReadOnly && !(working is null && throughScope);
         // Work under one lock of a scope may use the scope's other locks.
-        working ??= AsyncFlow.Frames.FirstOrDefault(other => !other.IsKept && other.LockSet == frame.LockSet);
+        working ??= AsyncFlow.Frames.FirstOrDefault(other => !other.IsScoped && other.LockSet == frame.LockSet);
         needsProof &= !(blocking && IsCalledByBlockingHolder);
         guess = needsProof ? new(working ?? frame, Holder, blocking) : null;
         var wait = WaitAsync(needsProof);
@@ -132,7 +132,7 @@ internal sealed class ReentryWait(ReentryFrame frame, TimeSpan timeout, bool blo
         if (Stopwatch.GetElapsedTime(start) >= ShortestWait && frame.Handle is { } held
             && AwaitChain.IsAwaitedWithEarlyEnd(blocking ? guess!.CallingTask : ownTask, holder))
         {
-            held.Provider.ReportUnseenWait(held.Request);
+            held.Provider.WarnOnce(Log.ReentryNeedsLoan, held.Request);
         }
         return false;
     }

@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Reentry;
 
 /// <summary>The acquires that are polling to re-enter one frame, oldest first. Thread-safe.</summary>
 internal sealed class ReentryWaiters

@@ -1,7 +1,7 @@
 using System.Diagnostics;
 using System.Runtime.CompilerServices;
 
-namespace Pawl;
+namespace Pawl.Reentry;
 
 /// <summary>A nested acquire that waits for the other tasks of a <c>Task.WhenAll</c> or <c>Task.WaitAll</c>.</summary>
 /// <remarks>

@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Scopes;
 
 /// <summary>
 /// Raises the thread pool's minimum size by one for each pool thread that is blocked in <c>RunAndHold</c>.

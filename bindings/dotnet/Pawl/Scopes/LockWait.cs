@@ -1,6 +1,6 @@
 using System.Diagnostics;
 
-namespace Pawl;
+namespace Pawl.Scopes;
 
 /// <summary>
 /// The waiting of one <c>RunAndHold</c> or <c>RunAndHoldAsync</c> call. One timeout covers both the wait for the store

@@ -1,6 +1,6 @@
 using Microsoft.Extensions.DependencyInjection;
 
-namespace Pawl;
+namespace Pawl.Scopes;
 
 /// <summary>
 /// A scoped service that selects the <see cref="LockSet"/> of its dependency-injection scope. When the container
@@ -23,7 +23,7 @@ internal sealed class ScopeLifetime : IDisposable, IAsyncDisposable
     }
 
     /// <summary>
-    /// The set that keeps this scope's locks. It is empty until the scope is bound, either to its HTTP request or by
+    /// The set that holds this scope's locks. It is empty until the scope is bound, either to its HTTP request or by
     /// <c>BindToScope</c>.
     /// </summary>
     public LockSet LockSet => TryBindToRequest() ? boundLocks! : ownLocks;

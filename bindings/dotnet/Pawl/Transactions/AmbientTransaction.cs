@@ -2,7 +2,7 @@ using System.Collections.Concurrent;
 using System.Diagnostics.Tracing;
 using System.Transactions;
 
-namespace Pawl;
+namespace Pawl.Transactions;
 
 /// <summary>The transaction of a <c>TransactionScope</c>, or one in which EF Core has enlisted.</summary>
 internal sealed class AmbientTransaction(Transaction transaction) : TransactionLocks, IEnlistmentNotification
@@ -14,7 +14,7 @@ internal sealed class AmbientTransaction(Transaction transaction) : TransactionL
     public static void Subscribe() => _ = Listener.Value;
 
     /// <summary>Returns null if the caller has no open transaction.</summary>
-    public static AmbientTransaction? OfCaller() => Of(Find());
+    public static AmbientTransaction? OfCaller() => Of(RuntimeInternals.FindTransaction());
 
     /// <summary>Returns null unless the transaction is open.</summary>
     public static AmbientTransaction? Of(Transaction? transaction)
@@ -51,22 +51,6 @@ internal sealed class AmbientTransaction(Transaction transaction) : TransactionL
     void IEnlistmentNotification.InDoubt(Enlistment enlistment) => enlistment.Done();
 
     protected override void OnEnded() => Open.TryRemove(transaction, out _);
-
-    /// <summary>Returns the transaction of the caller's innermost scope, if any. It may have ended.</summary>
-    private static Transaction? Find()
-    {
-        try
-        {
-            return Transaction.Current;
-        }
-        catch (InvalidOperationException)
-        {
-            // The property throws between a scope's Complete and its Dispose, although only Dispose commits. A nested
-            // scope would show the transaction. But if a background task opened one while the outer scope commits, that
-            // commit would fail.
-            return RuntimeInternals.FindTransaction();
-        }
-    }
 
     private void Enlist()
     {

@@ -1,13 +1,13 @@
-namespace Pawl;
+namespace Pawl.Transactions;
 
-/// <summary>The locks under which the calling code runs. An instance is the immutable value of one async flow.</summary>
+/// <summary>The locks under which the calling code runs. An instance is the immutable value of an <c>AsyncLocal</c>.</summary>
 /// <remarks>
-/// The flow's own locks are those that it has acquired or inherited. But an <c>AsyncLocal</c> ends with its async method,
-/// which may return the handle. A thread goes from such a method directly to its caller: at the method's first await, and
-/// usually at its end. So each flow that a thread enters gets a copy of the locks that the thread has left.
+/// A method's own locks are those that it has acquired or inherited. In <c>await using var held = await LockOrderAsync(id);</c>
+/// it has done neither, because an <c>AsyncLocal</c> ends with the async helper. But a thread goes from that helper directly to
+/// its caller: at the first await, and usually at the end. So whatever code a thread runs next gets a copy of the locks.
 /// <para>
 /// This is the only inference about transactions. Most copies land in unrelated code, so a copy counts only once the
-/// handle is disposed in the flow that has it, and then only adds a transaction that keeps the lock.
+/// handle is disposed by code that has the copy, and then only adds a transaction that keeps the lock.
 /// </para>
 /// </remarks>
 internal sealed class CallerLocks
@@ -24,7 +24,7 @@ internal sealed class CallerLocks
     private CallerLocks(Link? own, LockUse[] copies) => (this.own, this.copies) = (own, copies);
 
     /// <summary>False if the caller certainly runs under no lock that it has acquired, inherited or received.</summary>
-    public static bool Any => Ambient.Value is { } flow && (SkipEnded(flow.own) is not null || Array.Exists(flow.copies, copy => !copy.HasEnded));
+    public static bool Any => Ambient.Value is { } current && (SkipEnded(current.own) is not null || Array.Exists(current.copies, copy => !copy.HasEnded));
 
     /// <summary>The caller's own locks, innermost first.</summary>
     public static IEnumerable<LockHandle> Own
@@ -47,10 +47,10 @@ internal sealed class CallerLocks
         select handle;
 
     /// <summary>Makes the calling method, and the code that it calls or starts, run under the lock.</summary>
-    public static void Add(LockHandle? handle)
+    public static void Add(LockUse? use)
     {
-        if (handle?.Use is { } use && (Ambient.Value ?? Empty) is var flow && flow.own?.Use != use)
-            Ambient.Value = new(new(use, SkipEnded(flow.own)), flow.copies);
+        if (use is not null && (Ambient.Value ?? Empty) is var current && current.own?.Use != use)
+            Ambient.Value = new(new(use, SkipEnded(current.own)), current.copies);
     }
 
     /// <summary>Returns the caller's use of the same handle, or null if that has come from elsewhere.</summary>
@@ -59,14 +59,14 @@ internal sealed class CallerLocks
     /// <summary>Returns the locks whose loss must stop the caller's writes. A lock can be listed more than once.</summary>
     public static IEnumerable<LockHandle> ReliedOn(LockSet? scope) => Ambient.Value is null && scope?.LocksWithRequest is null or [] ? []
         : Own.Concat(Received(handle => handle.FindFailure() is not null))
-            .Concat(scope?.LocksWithRequest.Select(held => held.Frame?.Handle).OfType<LockHandle>().Where(handle => handle.Use is not null) ?? []);
+            .Concat(scope?.LocksWithRequest.Select(held => held.Frame?.Handle).OfType<LockHandle>().Where(handle => handle.Request.ProtectsTransaction) ?? []);
 
     /// <summary>Records a statement, a change or a begin under all locks of the caller.</summary>
     public static void Record(TransactionLocks? transaction, Access access)
     {
-        if (Ambient.Value is not { } flow)
+        if (Ambient.Value is not { } current)
             return;
-        var innermost = SkipEnded(flow.own);
+        var innermost = SkipEnded(current.own);
         // Stop at a link that has passed the same event on before, so that the cost does not grow with the held locks.
         for (var link = innermost; link is not null && (link.TryRecord(transaction, access) || link == innermost); link = link.Next)
         {
@@ -74,13 +74,13 @@ internal sealed class CallerLocks
             if (link.Use.Handle is { } handle)
                 transaction?.Watch(handle);
         }
-        foreach (var copy in flow.copies)
+        foreach (var copy in current.copies)
         {
             if (!copy.HasEnded)
                 copy.Record(transaction, access, innermost: null);
         }
         if (transaction is not null)
-            WorkScope.AddToCurrent(transaction);
+            ScopeTransactions.Add(transaction);
     }
 
     private static Link? SkipEnded(Link? link)
@@ -90,7 +90,7 @@ internal sealed class CallerLocks
         return link;
     }
 
-    // .NET calls this after it has changed the thread's context, so a new value goes to the flow that the thread enters.
+    // .NET calls this after it has changed the thread's context, so a new value goes to the code that the thread runs next.
     private static void OnChanged(AsyncLocalValueChangedArgs<CallerLocks?> change)
     {
         if (!change.ThreadContextChanged || change.PreviousValue is not { } left || !EfListener.IsEfInUse)
@@ -130,7 +130,7 @@ internal sealed class CallerLocks
         return null;
     }
 
-    /// <summary>One own lock of a flow, and the locks around it.</summary>
+    /// <summary>One own lock of a method, and the locks around it.</summary>
     private sealed class Link
     {
         private readonly int linksToCleanup;
@@ -140,7 +140,7 @@ internal sealed class CallerLocks
         public Link(LockUse use, Link? outer)
         {
             (Use, Outer, linksToCleanup) = (use, outer, outer?.linksToCleanup - 1 ?? 1);
-            // If each acquire precedes an earlier release, ended locks lie below held ones. Drop them when the chain has doubled.
+            // If each acquire precedes an earlier release, ended locks lie below held ones. Drop them when the list has doubled.
             for (var link = linksToCleanup == 0 ? this : null; link is not null; link = link.Next)
                 linksToCleanup++;
         }

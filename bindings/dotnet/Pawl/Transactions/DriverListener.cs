@@ -3,7 +3,7 @@ using System.Diagnostics;
 using System.Diagnostics.CodeAnalysis;
 using System.Reflection;
 
-namespace Pawl;
+namespace Pawl.Transactions;
 
 /// <summary>
 /// Follows the commands of Dapper and ADO.NET under a lock. EF Core does not see them, but the drivers for PostgreSQL, MySQL
@@ -12,7 +12,6 @@ namespace Pawl;
 internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
 {
     private const string SqlClientCommand = "Microsoft.Data.SqlClient.WriteCommandBefore";
-    private const BindingFlags Internal = BindingFlags.NonPublic | BindingFlags.Instance;
 
     // The names are constants, so the trimmer keeps these public properties.
     private static readonly PropertyInfo?[] SessionIds =
@@ -20,10 +19,6 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
         Type.GetType("Npgsql.NpgsqlConnection, Npgsql")?.GetProperty("ProcessID"),
         Type.GetType("MySqlConnector.MySqlConnection, MySqlConnector")?.GetProperty("ServerThread"),
     ];
-
-    // These two are internal. Without them, a transaction that ends through ADO.NET keeps its locks until it is disposed.
-    private static readonly PropertyInfo? NpgsqlConnector = Type.GetType("Npgsql.NpgsqlConnection, Npgsql")?.GetProperty("Connector", Internal);
-    private static readonly PropertyInfo? NpgsqlStatus = Type.GetType("Npgsql.Internal.NpgsqlConnector, Npgsql")?.GetProperty("TransactionStatus", Internal);
 
     // The open transactions by their connection's number. The references are weak, so that a driver can recover a connection
     // that the application has leaked.
@@ -55,11 +50,6 @@ internal sealed class DriverListener : IObserver<KeyValuePair<string, object?>>
     }
 
     public static bool IsSqlClient(DbConnection? connection) => connection?.GetType().FullName == "Microsoft.Data.SqlClient.SqlConnection";
-
-    /// <summary>Returns Npgsql's name for the state of the connection's transaction, or null for another driver.</summary>
-    public static string? StatusOf(DbConnection? connection) =>
-        NpgsqlConnector?.DeclaringType!.IsInstanceOfType(connection) == true && NpgsqlConnector.GetValue(connection) is { } connector
-            ? NpgsqlStatus?.GetValue(connector)?.ToString() : null;
 
     /// <summary>Lets the activities of Npgsql or MySqlConnector find a new transaction. Returns null for other drivers.</summary>
     public static int? AddSession(EfTransaction transaction)

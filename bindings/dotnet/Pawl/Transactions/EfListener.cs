@@ -4,10 +4,10 @@ using System.Reflection;
 using System.Runtime.CompilerServices;
 using System.Transactions;
 
-namespace Pawl;
+namespace Pawl.Transactions;
 
 /// <summary>Follows the diagnostic events of EF Core, without a reference to EF Core.</summary>
-/// <remarks>EF Core raises each event synchronously, in the async flow of the code that has called it.</remarks>
+/// <remarks>EF Core raises each event synchronously, with the <c>AsyncLocal</c> values of the code that has called it.</remarks>
 internal sealed class EfListener : IObserver<DiagnosticListener>, IObserver<KeyValuePair<string, object?>>
 {
     private const string Source = "Microsoft.EntityFrameworkCore";
@@ -25,7 +25,7 @@ internal sealed class EfListener : IObserver<DiagnosticListener>, IObserver<KeyV
     private static readonly ConditionalWeakTable<DbConnection, Transaction> Enlistments = [];
 
     // The command that EF Core is about to run, so that the driver need not trace it. The value ends with EF Core's async
-    // method. After a blocking command, it would stay in the application's flow.
+    // method. After a blocking command, the application's method would still have it.
     private static readonly AsyncLocal<bool> InAsyncCommand = new();
 
     public static bool IsEfInUse { get; private set; }

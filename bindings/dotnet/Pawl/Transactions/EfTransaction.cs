@@ -3,7 +3,7 @@ using System.Data;
 using System.Data.Common;
 using System.Runtime.CompilerServices;
 
-namespace Pawl;
+namespace Pawl.Transactions;
 
 /// <summary>Identifies the data that a statement of EF Core can reach.</summary>
 internal readonly record struct EfTarget(Type? Context, string? Server, string? Database);
@@ -18,7 +18,8 @@ internal sealed class EfTransaction : TransactionLocks
     private readonly DbTransaction transaction;
     private readonly Guid? id; // null if the application has begun the transaction through ADO.NET
     private ImmutableHashSet<EfTarget> targets = [];
-    private LockHandle? outsider; // see RecordDriverStatement
+    private LockTransactions? outsider; // see RecordDriverStatement
+    private StateChangeEventHandler? onStateChange;
     private bool isCommitting;
 
     private EfTransaction(DbTransaction transaction, DbConnection? connection, Guid? id)
@@ -52,7 +53,7 @@ internal sealed class EfTransaction : TransactionLocks
     {
         get
         {
-            if (!HasEnded && (ConnectionOf(transaction) is not { } current || current != Connection || DriverListener.StatusOf(current) == "Idle"))
+            if (!HasEnded && (ConnectionOf(transaction) is not { } current || current != Connection || NpgsqlInternals.StatusOf(current) == "Idle"))
                 End();
             return !HasEnded;
         }
@@ -67,11 +68,11 @@ internal sealed class EfTransaction : TransactionLocks
     {
         var (known, connection) = (Of(transaction), ConnectionOf(transaction));
         // Several contexts can be given one transaction. But if Npgsql has not even sent its BEGIN, the known one is older.
-        if (known is not null && (id is not null || !known.IsOpen || (known.HasRunStatement && DriverListener.StatusOf(connection) == "Pending")))
+        if (known is not null && (id is not null || !known.IsOpen || (known.HasRunStatement && NpgsqlInternals.StatusOf(connection) == "Pending")))
             known.End();
         if (known is not { HasEnded: false })
             Latest.AddOrUpdate(transaction, known = new(transaction, connection, id));
-        WorkScope.AddToCurrent(known);
+        ScopeTransactions.Add(known);
         CallerLocks.Record(known, Access.None);
     }
 
@@ -85,16 +86,16 @@ internal sealed class EfTransaction : TransactionLocks
     /// </summary>
     public static void CheckEntered(EfTransaction? own, EfTarget target, bool isQuery)
     {
-        foreach (var handle in EnteredByCaller())
+        foreach (var caller in EnteredByCaller())
         {
-            if (handle.Entered.Contains(own))
+            if (caller.Entered.Contains(own))
             {
-                handle.Entered = Array.FindAll(handle.Entered, other => other != own && !HasSameData(other));
-                Interlocked.CompareExchange(ref own!.outsider, null, handle);
+                caller.Entered = Array.FindAll(caller.Entered, other => other != own && !HasSameData(other));
+                Interlocked.CompareExchange(ref own!.outsider, null, caller);
             }
-            else if (isQuery && handle.Entered.Any(HasSameData) && !HandleHolder.IsBusyElsewhere(handle))
+            else if (isQuery && caller.Entered.Any(HasSameData) && !HandleHolder.IsBusyElsewhere(caller.Handle))
             {
-                throw CreateOldDataException(handle, $"is kept by an open transaction of another {target.Context?.Name}, whose changes this query cannot see");
+                throw CreateOldDataException(caller.Handle, $"is kept by an open transaction of another {target.Context?.Name}, whose changes this query cannot see");
             }
         }
 
@@ -107,15 +108,15 @@ internal sealed class EfTransaction : TransactionLocks
     /// </summary>
     public static void RecordDriverStatement(EfTransaction? own, Func<DbConnection, bool> isOnSameServer)
     {
-        foreach (var handle in EnteredByCaller().Where(handle => handle.HasEnteredThroughScope))
+        foreach (var caller in EnteredByCaller().Where(caller => caller.HasEnteredThroughScope))
         {
-            if (handle.Entered.Contains(own))
+            if (caller.Entered.Contains(own))
             {
-                handle.Entered = Array.FindAll(handle.Entered, other => other != own);
-                Interlocked.CompareExchange(ref own!.outsider, null, handle);
+                caller.Entered = Array.FindAll(caller.Entered, other => other != own);
+                Interlocked.CompareExchange(ref own!.outsider, null, caller);
             }
-            foreach (var other in handle.Entered.Where(other => other.IsOpen && isOnSameServer(other.Connection!)))
-                Interlocked.CompareExchange(ref other.outsider, handle, null);
+            foreach (var other in caller.Entered.Where(other => other.IsOpen && isOnSameServer(other.Connection!)))
+                Interlocked.CompareExchange(ref other.outsider, caller, null);
         }
     }
 
@@ -127,7 +128,7 @@ internal sealed class EfTransaction : TransactionLocks
         if (FindFailure() is { } failure)
             throw failure;
         if (outsider is { } entered)
-            throw CreateOldDataException(entered, "was entered by code whose statements could not see the changes of this transaction");
+            throw CreateOldDataException(entered.Handle, "was entered by code whose statements could not see the changes of this transaction");
         isCommitting = true;
     }
 
@@ -153,25 +154,22 @@ internal sealed class EfTransaction : TransactionLocks
     protected override void OnKept()
     {
         if (PollUntil(() => !IsOpen))
-            Connection!.StateChange += OnStateChange;
+            Connection!.StateChange += onStateChange = OnStateChange;
     }
 
     protected override void OnEnded()
     {
-        Connection?.StateChange -= OnStateChange;
+        Connection?.StateChange -= onStateChange;
         DriverListener.RemoveSession(this);
         Count(-1);
     }
 
-    private static IEnumerable<LockHandle> EnteredByCaller() =>
-        LockHandle.HasAnyEntered ? CallerLocks.Own.Concat(CallerLocks.Received(handle => handle.Entered is not [])) : [];
+    private static IEnumerable<LockTransactions> EnteredByCaller() => !LockTransactions.HasAnyEntered ? []
+        : CallerLocks.Own.Concat(CallerLocks.Received(handle => LockTransactions.Of(handle).Entered is not [])).Select(LockTransactions.Of);
 
     private static LockUsageException CreateOldDataException(LockHandle handle, string cause) =>
-        new($"Lock '{handle.Request}' {cause}. Use that transaction's DbContext, or commit it before you acquire the lock"
-            + " again. If the two run in parallel, run each with 'locks.RunInScopeAsync(...)'.")
-        {
-            LockName = handle.Request.ToString(),
-        };
+        LockUsageException.For(handle.Request, $"Lock '{handle.Request}' {cause}. Use that transaction's DbContext, or commit it"
+            + " before you acquire the lock again. If the two run in parallel, run each with 'locks.RunInScopeAsync(...)'.");
 
     private static DbConnection? ConnectionOf(DbTransaction transaction)
     {

@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Transactions;
 
 /// <summary>What code has done with a database.</summary>
 [Flags]
@@ -31,7 +31,7 @@ internal sealed class LockUse
     /// <summary>Creates the use of a method to which the callee may have returned the handle.</summary>
     public LockUse(LockUse callee) => (this.callee, first, Depth) = (callee, callee.first, callee.Depth + 1);
 
-    /// <summary>Null once the handle is disposed, so that the flows which have this use do not keep it alive.</summary>
+    /// <summary>Null once the handle is disposed, so that a task which has inherited this object does not keep the handle alive.</summary>
     public LockHandle? Handle => first.handle;
 
     public int Depth { get; }

@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Transactions;
 
 /// <summary>
 /// The locks of one transaction. libpawl keeps, lends, confirms and releases them, and a subclass reports the commit

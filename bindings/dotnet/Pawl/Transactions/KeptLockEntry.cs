@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Transactions;
 
 /// <summary>
 /// The rule for a lock that a transaction of EF Core keeps: an acquire enters it if its holder is calling that acquire, or
@@ -7,17 +7,17 @@ namespace Pawl;
 /// </summary>
 internal static class KeptLockEntry
 {
-    /// <summary>Called on the stack of the disposal, and not from an async method, because it changes the caller's flow.</summary>
+    /// <summary>Called on the stack of the disposal, and not from an async method, because it changes an <c>AsyncLocal</c> of the caller.</summary>
     public static void AddHolder(LockHandle handle, TransactionLocks transaction, WorkScope? scope)
     {
         object? awaiter = handle.Awaiter;
-        new ReentryFrame(transaction).JoinFlow(awaiter);
+        new HolderFrame(transaction).JoinFlow(awaiter);
         if (scope is null)
             return;
         // While a scope is starting, the running task is that of the scope's caller.
         var holder = handle.Receiver ?? awaiter ?? (scope.Holder is BlockingHolder ? null : RuntimeInternals.RunningTask);
         var callers = AwaitChain.CallersOf(holder);
-        // After 'var sale = SellAsync(); await OtherAsync();' the chain ends early too, but there is no parallel job.
+        // After 'var sale = SellAsync(); await OtherAsync();' nobody awaits the holder yet either, but there is no parallel job.
         var isInFork = !callers.Contains(scope.Holder) && AwaitChain.FindInnermostState(scope.Holder).IsFork;
         transaction.LastCallers = isInFork ? AwaitChain.CallersOf(holder) : callers; // the scope may just have reached its await
         transaction.MayBeOneOfSeveralJobs = isInFork || callers is [];
@@ -29,12 +29,12 @@ internal static class KeptLockEntry
     /// </summary>
     public static Task<bool> WaitAsync(TransactionLocks transaction, LockWait wait)
     {
-        var method = AsyncFlow.Frames.FirstOrDefault(frame => frame.Transaction == transaction);
+        var method = FindCallersFrame(transaction);
         List<ReentryFrame> frames = method is null ? [] : [method];
-        if (WorkScope.FindTransactions() is ([var only], { } scope) && only == transaction)
-            frames.Add(new(transaction) { Scope = scope });
+        if (ScopeTransactions.FindOpen() is ([var only], { } scope) && only == transaction)
+            frames.Add(new HolderFrame(transaction) { Scope = scope });
         // The work of BindToScope and of a leader is unknown. So if no caller of the last holder is left, such a scope
-        // lends its lock: after a blocking holder, only to the flow of that holder.
+        // lends its lock: after a blocking holder, only to code that this holder calls or starts.
         var isLent = () => frames is [.., { Scope.Holder: null, Holder: null }] && (method is not null || transaction.LastCallers is not []);
         // .NET does not tell which async method has called a blocking helper. If the scope awaits parallel jobs, the caller
         // may be another job than the one with the transaction.
@@ -43,20 +43,30 @@ internal static class KeptLockEntry
         return frames is [] ? Task.FromResult(false) : ReentryWait.UntilOneIsWaitingAsync(frames, isLent, mayBeOtherJob, wait);
     }
 
-    /// <summary>
-    /// Returns the holder of a scope's frame: the innermost caller of the last holder that is still running, and otherwise the
-    /// scope's work. If the whole scope counted at once, a parallel job without a transaction would enter, and read old data.
-    /// </summary>
-    public static object? HolderOf(WorkScope scope, TransactionLocks transaction) => RunningCallerOf(transaction) ?? scope.Holder;
-
     /// <summary>Returns true if the caller can enter only because its scope waits for it, so that it may be another job.</summary>
     public static bool EntersThroughScope(TransactionLocks transaction) =>
-        RunningCallerOf(transaction) is null && AsyncFlow.Frames.All(frame => frame.Transaction != transaction);
+        RunningCallerOf(transaction) is null && FindCallersFrame(transaction) is null;
+
+    private static ReentryFrame? FindCallersFrame(TransactionLocks transaction) =>
+        AsyncFlow.Frames.FirstOrDefault(frame => (frame as HolderFrame)?.Transaction == transaction);
 
     private static Task? RunningCallerOf(TransactionLocks transaction)
     {
         // WaitAsync and WhenAny can end before the tasks inside them, and an iterator that has yielded waits for its consumer.
         var callers = transaction.LastCallers;
         return callers.Skip(Array.FindLastIndex(callers, task => task.IsCompleted) + 1).FirstOrDefault(task => !RuntimeInternals.HasYielded(task));
+    }
+
+    private sealed class HolderFrame(TransactionLocks transaction) : ReentryFrame(transaction.Waiters)
+    {
+        public TransactionLocks Transaction => transaction;
+        public override bool HasEnded => transaction.HasEnded;
+
+        // In a scope's frame, the holder is the innermost caller of the last holder that is still running, and only then the
+        // scope's work. If the whole scope counted at once, a parallel job without a transaction would enter, and read old data.
+        public override object? Holder => Scope is null ? base.Holder : RunningCallerOf(transaction) ?? Scope.Holder;
+
+        // One holder is enough for a transaction. Otherwise a loop would add a frame for each lock that the transaction keeps.
+        public override bool Replaces(ReentryFrame other) => (other as HolderFrame)?.Transaction == transaction;
     }
 }

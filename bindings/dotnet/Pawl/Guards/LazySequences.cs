@@ -2,7 +2,7 @@ using System.Collections;
 using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
 
-namespace Pawl;
+namespace Pawl.Guards;
 
 /// <summary>Replaces the lazy sequences in a work's result with arrays, while the lock is still held.</summary>
 /// <remarks>
@@ -69,11 +69,8 @@ internal readonly struct LazySequences(LockRequest request, CancellationToken lo
             lost.ThrowIfCancellationRequested();
             if (elements.Count == MaxLength)
             {
-                throw new LockUsageException("The work has ended, but its result is a lazy sequence of more than"
-                    + " 1,000,000 elements, which may be endless. Call Take or ToList inside the work.")
-                {
-                    LockName = request.ToString(),
-                };
+                throw LockUsageException.For(request, "The work has ended, but its result is a lazy sequence of more than"
+                    + " 1,000,000 elements, which may be endless. Call Take or ToList inside the work.");
             }
             elements.Add(element);
         }

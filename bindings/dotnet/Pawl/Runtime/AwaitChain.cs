@@ -1,4 +1,4 @@
-namespace Pawl;
+namespace Pawl.Runtime;
 
 /// <summary>What an async method or a task is doing. With the default values, that is unknown.</summary>
 /// <param name="IsIdle">It runs no code, and waits only for an event such as a timer or I/O, or for a thread.</param>
@@ -13,8 +13,8 @@ internal readonly record struct TaskState(bool IsIdle = false, object? Running =
 
 /// <summary>Finds out which task awaits which.</summary>
 /// <remarks>
-/// It follows only the continuations that <see cref="RuntimeInternals"/> knows. Any other ends the chain, so that the
-/// nested acquire waits instead of re-entering.
+/// After <c>await SellAsync();</c> the task of <c>SellAsync</c> has a continuation that leads to its caller. After <c>_ = SellAsync();</c>
+/// it has none. A continuation that <see cref="RuntimeInternals"/> does not know counts as none, so the nested acquire waits.
 /// </remarks>
 internal static class AwaitChain
 {
@@ -39,7 +39,7 @@ internal static class AwaitChain
     /// <summary>Returns the holder's task and the tasks that wait for it, innermost first.</summary>
     public static Task[] CallersOf(object? holder) => [.. EnumerateCallers(holder)];
 
-    /// <summary>Like <see cref="CallersOf"/>, but follows the chain only as far as the result is read.</summary>
+    /// <summary>Like <see cref="CallersOf"/>, but finds each caller only when the result is read.</summary>
     public static IEnumerable<Task> EnumerateCallers(object? holder)
     {
         var steps = 0;
@@ -83,7 +83,7 @@ internal static class AwaitChain
     }
 
     /// <summary>
-    /// Builds a chain of tasks, and returns whether this class sees exactly the waits that it contains.
+    /// Creates tasks that await each other, and returns whether this class sees exactly those waits.
     /// </summary>
     /// <remarks>Do not keep the result. A profiler changes the types of new tasks while it is attached.</remarks>
     public static bool FollowsKnownChain()

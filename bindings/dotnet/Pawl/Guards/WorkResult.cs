@@ -5,7 +5,7 @@ using System.IO.Enumeration;
 using System.Reflection;
 using System.Runtime.CompilerServices;
 
-namespace Pawl;
+namespace Pawl.Guards;
 
 /// <summary>Finishes or refuses a result that would do its work after the lock has been released.</summary>
 /// <remarks>
@@ -54,10 +54,7 @@ internal static class WorkResult<T>
             kind = ResultKinds.OfValue(result);
         }
         return kind == ResultKind.Finished ? result
-            : throw new LockUsageException(kind == ResultKind.Lazy ? LazyMessage : AwaitableMessage(AwaitFix))
-            {
-                LockName = request.ToString(),
-            };
+            : throw LockUsageException.For(request, kind == ResultKind.Lazy ? LazyMessage : AwaitableMessage(AwaitFix));
     }
 
     private static string AwaitableMessage(string fix) => $"The work's result is a task, which could continue without the lock. {fix}";

@@ -1,11 +1,8 @@
 using System.Collections;
 using System.Diagnostics.CodeAnalysis;
 using System.Reflection;
-using Microsoft.AspNetCore.Builder;
-using Microsoft.AspNetCore.Routing;
-using Microsoft.Extensions.Logging;
 
-namespace Pawl.AspNetCore;
+namespace Pawl.AspNetCore.Runtime;
 
 /// <summary>All access to non-public members of ASP.NET Core. No other file uses such members.</summary>
 /// <remarks>
@@ -23,7 +20,7 @@ internal static class FrameworkInternals
     private const BindingFlags Private = BindingFlags.Instance | BindingFlags.NonPublic;
     private const string Namespace = "Microsoft.AspNetCore.Routing.", Assembly = ", Microsoft.AspNetCore.Routing";
 
-    public static readonly FieldInfo? FilterFactories = typeof(EndpointBuilder).GetField("_filterFactories", Private);
+    private static readonly FieldInfo? FilterFactories = typeof(EndpointBuilder).GetField("_filterFactories", Private);
 
     // These lookups also work in a trimmed application: the type and member names are constants, so the trimmer keeps
     // the members.
@@ -48,9 +45,16 @@ internal static class FrameworkInternals
         }
     }
 
-    /// <summary>Logs a warning for each member that this version of ASP.NET Core lacks.</summary>
+    /// <summary>Replaces the list of an endpoint's filters, if this version of ASP.NET Core allows it.</summary>
+    public static void SetFilterFactories<T>(EndpointBuilder endpoint, List<T> factories)
+    {
+        if (FilterFactories?.FieldType == typeof(List<T>))
+            FilterFactories.SetValue(endpoint, factories);
+    }
+
+    /// <summary>Reports each member that this version of ASP.NET Core lacks.</summary>
     [UnconditionalSuppressMessage("Trimming", "IL2026", Justification = "Controllers do not work in a trimmed application.")]
-    public static void ReportMissing(ILogger logger, bool hasControllers)
+    public static void ReportMissing(Action<string> report, bool hasControllers)
     {
         Check<IList>(FilterFactories?.FieldType, "EndpointBuilder._filterFactories");
         // Compare with the class, because the trimmer removes its interfaces from an application without route groups.
@@ -68,7 +72,7 @@ internal static class FrameworkInternals
         void Check<T>(Type? type, string member)
         {
             if (!typeof(T).IsAssignableFrom(type))
-                logger.FrameworkMemberMissing(member);
+                report(member);
         }
     }
 

@@ -6,18 +6,20 @@ using System.Runtime.CompilerServices;
 using System.Runtime.InteropServices;
 using System.Transactions;
 
-namespace Pawl;
+namespace Pawl.Runtime;
 
 /// <summary>Reads what .NET has no public API for. No other class names a private member of the runtime.</summary>
 /// <remarks>
 /// Nothing here writes to the runtime's objects. If a runtime lacks a member, the read finds nothing, and each provider
-/// logs <see cref="Missing"/> as an error when it is created.
+/// logs <see cref="Missing"/> as an error when it is created. Two methods read raw memory, and would crash the process if
+/// its layout had changed. They run only on <see cref="TestedRuntime"/>, and find nothing on another major version.
 /// </remarks>
 [UnconditionalSuppressMessage("Trimming", "IL2057", Justification = "FindField keeps the types.")]
 [UnconditionalSuppressMessage("Trimming", "IL2070", Justification = "FindField keeps the fields.")]
 [UnconditionalSuppressMessage("Trimming", "IL2075", Justification = "FindField keeps the fields.")]
 internal static class RuntimeInternals
 {
+    private const string TestedRuntime = ".NET 11";
     private const string CoreLib = "System.Private.CoreLib";
     private const string Tasks = "System.Threading.Tasks.", Compiler = "System.Runtime.CompilerServices.";
     private const string TaskWaitAll = "SetOnCountdownMres";
@@ -26,6 +28,7 @@ internal static class RuntimeInternals
     private const DynamicallyAccessedMemberTypes Fields =
         DynamicallyAccessedMemberTypes.PublicFields | DynamicallyAccessedMemberTypes.NonPublicFields;
 
+    private static readonly bool IsLayoutTested = ".NET " + Environment.Version.ToString(fieldCount: 1) == TestedRuntime;
     private static readonly ConditionalWeakTable<Type, ConcurrentDictionary<string, FieldInfo?>> KnownFields = [];
     private static readonly Type? Continuation = FindType(Compiler + "Continuation");
     private static readonly Type? TaskContinuation = FindType(Compiler + "RuntimeAsyncTaskContinuation");
@@ -48,7 +51,7 @@ internal static class RuntimeInternals
     public static unsafe Task[] FindResumedTasks()
     {
         Task[] tasks = [];
-        if ((NextOffset, CurrentTaskOffset) is not (int next, int task)
+        if (!IsLayoutTested || (NextOffset, CurrentTaskOffset) is not (int next, int task)
             || FindField(DispatcherInfo!, "t_current")?.GetValue(null) is not Pointer innermost)
             return tasks;
         // The records are structs on this thread's stack, which reflection cannot read.
@@ -60,14 +63,22 @@ internal static class RuntimeInternals
         return tasks;
     }
 
-    /// <summary>
-    /// Returns the caller's transaction, even between its scope's <c>Complete</c> and <c>Dispose</c>.
-    /// </summary>
+    /// <summary>Returns the transaction of the caller's innermost <c>TransactionScope</c>, if any. It may have ended.</summary>
     public static Transaction? FindTransaction()
     {
-        var arguments = new object?[4]; // the default lookup, and the outputs: the transaction, its scope and its context
-        TransactionLookup?.Invoke(null, arguments);
-        return arguments[1] as Transaction;
+        try
+        {
+            return Transaction.Current;
+        }
+        catch (InvalidOperationException)
+        {
+            // The property throws between a scope's Complete and its Dispose, although only Dispose commits. A nested
+            // scope would show the transaction. But if a background task opened one while the outer scope commits, that
+            // commit would fail.
+            var arguments = new object?[4]; // the default lookup, and the outputs: the transaction, its scope and its context
+            TransactionLookup?.Invoke(null, arguments);
+            return arguments[1] as Transaction;
+        }
     }
 
     // ---- From a task to the code that waits for it ----
@@ -217,6 +228,8 @@ internal static class RuntimeInternals
     /// </remarks>
     private static unsafe List<object?> ReferencesOf(object continuation)
     {
+        if (!IsLayoutTested)
+            return [];
         ref var start = ref Unsafe.Subtract(ref Unsafe.As<StrongBox<byte>>(continuation).Value, sizeof(nint));
         var table = (nint*)Unsafe.As<byte, nint>(ref start);
         var (size, references) = (((int*)table)[1], new List<object?>());
@@ -280,6 +293,8 @@ internal static class RuntimeInternals
             foreach (var missing in fields.Where(each => type is not null && FindField(type, each) is null))
                 yield return $"{name}.{missing}";
         }
+        if (!IsLayoutTested)
+            yield return "a memory layout that pawl was tested with";
         if (NextOffset is null || CurrentTaskOffset is null)
             yield return $"the layout of {Compiler}AsyncDispatcherInfo";
         if (TransactionLookup?.GetParameters().Length != 4)

@@ -1,11 +1,11 @@
-namespace Pawl;
+namespace Pawl.Scopes;
 
-/// <summary>A lock that a <see cref="LockSet"/> keeps until its request or scope ends.</summary>
+/// <summary>A lock that a <see cref="LockSet"/> holds until its request or scope ends.</summary>
 /// <remarks>
 /// It is reference-counted. The set has one reference, and so has each running <c>RunAndHold</c> call that uses the
 /// lock. The lock therefore stays held if the scope ends while such work is still running.
 /// </remarks>
-internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILockHandle handle)
+internal sealed class ScopedLock(ILockProvider provider, LockRequest request, ILockHandle handle)
 {
     private readonly LockHandle? unwrapped = LockHandle.Of(handle); // null for the handle of a mocked provider
     private int references = 1;
@@ -32,7 +32,7 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
     /// Unless the call is blocking, all releases start at once. If each were awaited before the next, the next would
     /// need a thread pool thread to start, and a starved pool would delay it.
     /// </remarks>
-    public static Task ReleaseAllAsync(KeptLock[] locks, bool blocking) => locks switch
+    public static Task ReleaseAllAsync(ScopedLock[] locks, bool blocking) => locks switch
     {
         [] => Task.CompletedTask,
         [var only] => only.ReleaseAsync(blocking).AsTask(),
@@ -65,7 +65,7 @@ internal sealed class KeptLock(ILockProvider provider, LockRequest request, ILoc
             var parent = Frame.FindInnermost() ?? Frame;
             parent.RefuseUpgrade(wait.Request);
             if (await wait.EnterAsync(parent).ConfigureAwait(false) is var admission and not Admission.Admitted)
-                throw LockBusyException.NotAdmitted(wait.Request, admission);
+                throw BusyAdvice.NotAdmitted(wait.Request, admission);
             if (parent.Handle is not null)
                 return new(unwrapped!, parent);
             parent.ReentrySemaphore.Release();

@@ -2,7 +2,7 @@ using System.Diagnostics;
 using System.Diagnostics.CodeAnalysis;
 using System.Runtime.CompilerServices;
 
-namespace Pawl;
+namespace Pawl.Runtime;
 
 /// <summary>The methods that were on the stack of the thread that created this object.</summary>
 [UnconditionalSuppressMessage("Trimming", "IL2026", Justification = "An unknown method only makes the caller wait.")]
