@@ -22,6 +22,7 @@ sys.path += [
     str(Path(__file__).resolve().parents[1] / "tests" / name) for name in ("lib", "mutants")
 ]
 
+import check_dotnet
 import check_source
 import dotnet_sdk
 import mutants
@@ -93,6 +94,11 @@ def cycles():
                 if path.startswith(folder) and not entry["output"].startswith("tests/")
             }
         )
+
+
+def dotnet_layers():
+    paths = files("bindings/dotnet/*.cs", ":!bindings/dotnet/Pawl.Analyzers")
+    return check_dotnet.check_files({path: Path(path).read_text("utf-8") for path in paths})
 
 
 def clang_format(rewrite=False):
@@ -278,7 +284,7 @@ def by_name(*checks):
 
 FORMATTERS = by_name(clang_format, dotnet_format, ruff_format, prettier)
 CHECKS = (
-    by_name(rules, cycles, version, mutant_list, abi)
+    by_name(rules, cycles, dotnet_layers, version, mutant_list, abi)
     | FORMATTERS
     | by_name(shellcheck, ruff_check, mypy, luacheck, actionlint, clang_tidy)
     | by_name(ruff_new, mypy_new, biome, clang_tidy_new)
