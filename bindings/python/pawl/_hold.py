@@ -75,6 +75,9 @@ class Hold:
     It knows nothing of `with` blocks. Applications see it only through a Handle.
     """
 
+    # Keeps the Handle alive for a program that refers to it only weakly, as in a WeakSet. This is a
+    # reference cycle, so a release, a loss and a long hold clear it.
+    handle: object = None
     _owner: Owner | None = None
     _grant_id: Hashable = None
     # The enclosing holds that this one re-enters. Of several equal ones, some may be listed only in
@@ -456,6 +459,7 @@ class Hold:
             self.usage.end()
         # Break a reference cycle: the watcher refers to the block, which refers to this hold.
         self._watcher = None
+        self.handle = None
         self.connection.forget(self._id)
 
     def outlive_request(self) -> None:
@@ -466,6 +470,7 @@ class Hold:
         """Drop pawl's own reference, so that a finalizer runs if the program has none either."""
         if not self.is_first("_long_hold_seen"):  # the event can repeat
             return
+        self.handle = None
         self.__class__, connection = _WatchedHold, self.connection
         needed = self.pointer, self.settings.connector
         connection.weak_handles[self._id] = weakref.ref(self), needed
@@ -514,6 +519,7 @@ class Hold:
 
         This must not block, because it runs on the dispatch thread, which all locks share.
         """
+        self.handle = None
         is_first = not self.losses and self.is_first("_loss_notified")
         # A rejection replaces an earlier reason, so that later checks agree with its exception.
         was_rejected = self.losses and self.losses[0].reason == "fenced"

@@ -428,10 +428,10 @@ def test_pending_calls_fail_if_the_dispatch_thread_dies(client, redis, monkeypat
 def test_unreferenced_handle_lives_until_it_is_released_or_lost(client, redis):
     with contextlib.suppress(ImportError):
         importlib.import_module("sqlalchemy")  # pawl then also records what runs under each lock
-    released = weakref.ref(client.lock("a").try_acquire()._hold)
-    lost = weakref.ref(asyncio.run(client.lock("b", lease=2).acquire_async())._hold)
+    released = weakref.ref(client.lock("a").try_acquire())
+    lost = weakref.ref(asyncio.run(client.lock("b", lease=2).acquire_async()))
     gc.collect()
-    assert not is_free(client, "a") and pawl.Handle(lost()).held
+    assert not is_free(client, "a") and lost().held
     released().release()
     redis("DEL", "b")
     await_true(lambda: not (released() or lost()), "the handles are freed")
