@@ -4,7 +4,7 @@ namespace Pawl.Scheduling;
 
 /// <summary>
 /// What the instances of a job leave in the store for those that start later. It is the label of a lock that has been
-/// released, but stays taken for its minimum hold time. The format is in docs/abi.md.
+/// released, but stays taken for its minimum hold time. The format is in docs/install.md.
 /// </summary>
 /// <param name="Next">The first due time whose run has been neither started nor reported as missed.</param>
 /// <param name="History">

@@ -7,7 +7,7 @@ namespace Pawl.Scheduling;
 /// <remarks>
 /// The lock is first acquired without a minimum hold, as a reservation. An instance that gives up after that leaves no
 /// record behind, so another one can still run the occurrence. The name and meaning of the record are part of the
-/// data format (docs/abi.md), because instances with different versions of pawl must agree on them.
+/// data format (docs/install.md), because instances with different versions of pawl must agree on them.
 /// </remarks>
 internal sealed class StartRecord(ILockProvider locks, LockRequest request)
 {
