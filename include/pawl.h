@@ -425,7 +425,7 @@ int pawl_client_ready(struct pawl_client *client, int64_t wait_ms);
  * PAWL_FIFO_WAITERS of them. With more, the order holds only among the waiters of one client, and
  * the lock alternates between the clients. While waiters keep timing out or being canceled, newer
  * waiters can overtake older ones, but no waiter starves. A store without this capability (Redlock)
- * promises no order. See docs/modes.md#overload. */
+ * promises no order. See docs/modes.md. */
 #define PAWL_CAP_FIFO 0x001u
 #define PAWL_CAP_SHARED 0x002u       /* The store supports PAWL_MODE_SHARED. */
 #define PAWL_CAP_SEMAPHORE 0x004u    /* The store supports PAWL_MODE_SEMAPHORE. */
@@ -1105,7 +1105,7 @@ int pawl_lock_confirm_async(struct pawl_lock *lock, pawl_done_cb cb, void *arg);
  * @param n_names 1 to PAWL_NAMES_MAX.
  * @return As pawl_lock_acquire(). PAWL_EINDETERMINATE also means that one lock was lost while the
  *         call waited for another.
- * @note Thread-safe. Example: docs/modes.md#multi-key-locks.
+ * @note Thread-safe. Example: docs/modes.md.
  */
 int pawl_lock_acquire_many(struct pawl_client *client, const char *const *names, size_t n_names,
                            const struct pawl_lock_options *opts, struct pawl_lock **ret_lock);
@@ -1271,7 +1271,7 @@ enum pawl_sql_statement {
  * right after it.
  *
  * @return A static string, or NULL for an unknown dialect or statement.
- * @note Thread-safe. Example: docs/fencing.md#from-c-or-a-shell.
+ * @note Thread-safe. Example: docs/fencing.md.
  */
 const char *pawl_fence_sql(enum pawl_sql_dialect dialect, enum pawl_sql_statement statement);
 

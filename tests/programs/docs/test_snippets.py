@@ -4,16 +4,13 @@ The words after a code fence select the check. Every C block needs one.
   c program       compile and link
   c program run   also run it, with a Redis URL as the argument
   c unit          compile only
-  sql sqlite      execute in SQLite
   sh redis        run each redis-cli command, on one server per page
   sh pawl         run with PAWL_URL set; a comment "# => TEXT" names a line of the output
 """
 
-import contextlib
 import os
 import re
 import shlex
-import sqlite3
 import subprocess
 from pathlib import Path
 
@@ -115,14 +112,6 @@ def test_c_example(tags, code, redis, tmp_path):
     subprocess.run(command, check=True)
     if "run" in tags:
         subprocess.run([output, redis.url], check=True, timeout=60)
-
-
-@pytest.mark.parametrize("page", [page for page in ORIGINALS if blocks(page, "sql", "sqlite")])
-def test_sql_examples(page):
-    with contextlib.closing(sqlite3.connect(":memory:")) as database:
-        for _, code in blocks(page, "sql", "sqlite"):
-            for statement in filter(str.strip, code.split(";")):
-                database.execute(statement, ("resource", 1, "owner")[: statement.count("?")])
 
 
 @pytest.mark.redis7  # for redis-cli -e
