@@ -13,7 +13,8 @@
 
 #include "lib/timing.h"
 
-#define REPLAY_MS 1000 /* enough for the server to read it */
+#define REPLAY_MS 1000         /* enough for the server to read it */
+#define STAND_IN "INTERCEPTED" /* a command that no server knows */
 
 /* ---- bytes ---- */
 
@@ -60,15 +61,36 @@ void relay_end_pair(struct relay *r, size_t i)
     r->pairs[i] = r->pairs[--r->n_pairs];
 }
 
-/* Returns true if the chunk matched and got the injected reply. */
-static bool inject_reply(struct relay *r, struct pair *p, char *bytes, size_t len)
+/* Replaces a request that is to get the injected reply with STAND_IN. The server's error then marks
+ * the place of that reply among those to other requests in flight. Returns the bytes consumed. */
+static size_t intercept_request(struct relay *r, struct pair *p, const char *bytes, size_t len,
+                                int64_t due_ms)
 {
-    if (r->inject_count == 0 ||
-        memmem(bytes, len, r->inject_match, strlen(r->inject_match)) == NULL)
-        return false;
-    r->inject_count--;
-    append(&p->stream[RELAY_DOWN], r->inject_text, strlen(r->inject_text), 0);
-    return true;
+    const char *next = memmem(bytes, len, "\r\n*", 3);
+    size_t n = next == NULL ? len : (size_t)(next - bytes) + 2;
+
+    if (r->inject_count > 0 && memmem(bytes, n, r->inject_match, strlen(r->inject_match)) != NULL) {
+        r->inject_count--;
+        memcpy(p->injected, r->inject_text, sizeof p->injected);
+        append(&p->stream[RELAY_UP], STAND_IN "\r\n", sizeof STAND_IN + 1, due_ms);
+    } else {
+        append(&p->stream[RELAY_UP], bytes, n, due_ms);
+    }
+    return n;
+}
+
+/* Replaces the server's error about STAND_IN with the injected reply. Returns the bytes consumed.
+ */
+static size_t intercept_reply(struct pair *p, const char *bytes, size_t len, int64_t due_ms)
+{
+    const char *end = memchr(bytes, '\n', len);
+    size_t n = end == NULL ? len : (size_t)(end - bytes) + 1;
+
+    if (memmem(bytes, n, STAND_IN, strlen(STAND_IN)) != NULL)
+        append(&p->stream[RELAY_DOWN], p->injected, strlen(p->injected), due_ms);
+    else
+        append(&p->stream[RELAY_DOWN], bytes, n, due_ms);
+    return n;
 }
 
 static void replace(const struct relay *r, char *bytes, size_t len)
@@ -115,11 +137,17 @@ static void receive_chunk(struct relay *r, struct pair *p, enum relay_way way)
     }
     if (w->delay_max_ms > 0)
         due_ms += w->delay_min_ms + rand_r(&r->seed) % (w->delay_max_ms - w->delay_min_ms + 1);
-    if (w->drop || (way == RELAY_UP && inject_reply(r, p, bytes, (size_t)n)))
+    if (w->drop)
         return;
     if (way == RELAY_DOWN)
         replace(r, bytes, (size_t)n);
-    append(&p->stream[way], bytes, (size_t)n, due_ms);
+    if (way == RELAY_UP ? r->inject_count == 0 : p->injected[0] == '\0') {
+        append(&p->stream[way], bytes, (size_t)n, due_ms);
+        return;
+    }
+    for (size_t at = 0; at < (size_t)n;)
+        at += way == RELAY_UP ? intercept_request(r, p, bytes + at, (size_t)n - at, due_ms)
+                              : intercept_reply(p, bytes + at, (size_t)n - at, due_ms);
 }
 
 static bool can_forward(const struct relay *r, const struct pair *p, enum relay_way way)

@@ -28,7 +28,8 @@ struct stream {
 struct pair {
     int fd[2]; /* [RELAY_UP] is the server, [RELAY_DOWN] the client */
     struct stream stream[2];
-    int64_t ends_ms; /* when to close a replay connection; otherwise 0 */
+    int64_t ends_ms;    /* when to close a replay connection; otherwise 0 */
+    char injected[512]; /* the reply to the latest intercepted request, or "" */
 };
 
 struct rules {

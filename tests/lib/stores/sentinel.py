@@ -143,6 +143,7 @@ class Sentinel(Store):
         for sentinel in self.sentinels:
             sentinel.start()
         if self.is_initialized:
+            await_true(lambda: self.agrees_on(self.servers[0]), "the primary's run id")
             pawl(self, "init", "--force", code=0)
 
     def hints(self):

@@ -1,6 +1,7 @@
 """pawl lease and pawl verify."""
 
 import json
+import re
 import signal
 
 import pytest
@@ -85,13 +86,15 @@ def test_lease_from_sampled_holds(redis):
 
 def test_lease_sampling_survives_a_restart(redis):
     assert pawl(redis, "acquire", "--lease", "1h", "k").code == 0
+
+    def count_scans():
+        return int(re.search(rb"cmdstat_scan:calls=(\d+)", redis("INFO", "commandstats"))[1])
+
+    # A listing takes several scans, and only a failure of the first listing is fatal.
+    pawl(redis, "lease", "--for", "1ms", "*", code=0)
+    before = count_scans()
     with started(redis, "lease", "--for", "3s", "--every", "50ms", "--json", "*") as lease:
-
-        def has_scanned():
-            stats = redis("INFO", "commandstats")
-            return b"cmdstat_scan:" in stats and b"cmdstat_scan:calls=1," not in stats
-
-        await_true(has_scanned, "a complete scan")
+        await_true(lambda: count_scans() > 2 * before, "the second listing")
         redis.kill()
         redis.start()
         report = json.loads(lease.stdout.read())
