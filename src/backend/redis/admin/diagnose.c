@@ -48,8 +48,7 @@
 struct server {
     struct pawli_session session;
     struct pawli_report *report;
-    char probe_key[PAWL_NAME_MAX];
-    char probe_channel[PAWL_NAME_MAX];
+    const char *prefix; /* The client's key prefix, or "". */
 
     char *info;      /* The reply to INFO ALL, with a NUL after each line. */
     size_t info_len; /* 0 if INFO is denied. */
@@ -77,7 +76,7 @@ static long long parse_number(const char *text)
 {
     long long number = strtoll(text, NULL, 10);
 
-    return number < 0 ? 0 : number > NUMBER_MAX ? NUMBER_MAX : number;
+    return MIN(MAX(number, 0), NUMBER_MAX);
 }
 
 static long long info_number(const struct server *s, const char *prefix)
@@ -178,11 +177,10 @@ static void report_denied(struct server *s, const char *command, enum feature fe
  * The key does not exist, so SET with XX changes nothing, also in a read-only diagnosis. */
 static void check_writes(struct server *s)
 {
-    const char *prefix = s->session.admin->options->prefix;
     const redisReply *reply;
     char key[PAWL_NAME_MAX];
 
-    (void)snprintf(key, sizeof key, "%s{%s}pawl-doctor", prefix != NULL ? prefix : "",
+    (void)snprintf(key, sizeof key, "%s{%s}pawl-doctor", s->prefix,
                    pawli_slot_tags[s->session.first_slot]);
     reply = SEND(s, "EVAL", "return redis.pcall('SET', KEYS[1], 'x', 'XX')", "1", key);
     s->accepts_writes = !is_error(reply, "");
@@ -374,7 +372,7 @@ static void check_persistence(struct server *s)
     } else if (s->session.has_short_wait) {
         REPORT(s, OK, "aof", NULL,
                N_("AOF is not needed: running holders restore their locks after a restart"));
-    } else if (s->session.recovery_period_ms > 0 && can_use_recovery(s)) {
+    } else if (has_marker(s)) {
         REPORT(s, OK, "aof", NULL, N_("AOF is not needed: recovery_period covers a restart"));
     } else if (info_equals(s, "aof_enabled:", "0")) {
         REPORT(s, FAIL, "aof", data_loss_fix(s), N_("AOF is disabled: a restart loses held locks"));
@@ -431,7 +429,7 @@ static void check_latency_and_clock(struct server *s)
         time = SEND(s, "TIME");
         elapsed_us = pawli_boot_ns() / PAWLI_NS_PER_US - start_us;
         total_us += elapsed_us;
-        max_us = elapsed_us > max_us ? elapsed_us : max_us;
+        max_us = MAX(max_us, elapsed_us);
     }
     if (time->elements != 2) {
         pawli_report_unverified(s->report, "clock", "TIME");
@@ -484,8 +482,7 @@ static const redisReply *read_marker(struct server *s)
     do {
         char name[PAWL_NAME_MAX];
 
-        (void)pawli_marker_name(s->session.admin->options->prefix, (int)strtol(tags, &tags, 10),
-                                name);
+        (void)pawli_marker_name(s->prefix, (int)strtol(tags, &tags, 10), name);
         marker = SEND(s, "HMGET", name, "replid", "start", "wait");
     } while (!info_equals(s, "master_replid:", pawli_reply_at(marker, 0)->str) && *tags++ == ',');
     return marker;
@@ -504,8 +501,8 @@ static void check_recovery_marker(struct server *s)
     if (s->is_cluster && s->is_promoted)
         elapsed_ms = 0;
     if (!info_equals(s, "master_replid:", pawli_reply_at(marker, 0)->str))
-        wait_ms = s->session.recovery_period_ms + tenure->margin_ms -
-                  (elapsed_ms < tenure->age_ms ? elapsed_ms : tenure->age_ms);
+        wait_ms =
+            s->session.recovery_period_ms + tenure->margin_ms - MIN(elapsed_ms, tenure->age_ms);
     else if (wait_ms > 0)
         wait_ms += strtoll(pawli_reply_at(marker, 1)->str, NULL, 10) / 1000 - now_ms;
     if (wait_ms > INT32_MAX) /* the start is NOT_STARTED (recovery_rules.lua) */
@@ -589,12 +586,9 @@ static void report_no_recovery(struct server *s)
         REPORT(
             s, is_production(s) && can_fail_over(s) ? FAIL : WARN, "recovery", data_loss_fix(s),
             N_("a failover can grant a lock twice, and pawl cannot prevent that on this service"));
-    else if (obstacle != NULL)
-        REPORT(s, FAIL, "recovery", obstacle, N_("%s cannot work here: no lock is granted"),
-               "recovery_period");
     else
-        REPORT(s, FAIL, "recovery", use_one_server, N_("%s cannot work here: no lock is granted"),
-               "recovery_period");
+        REPORT(s, FAIL, "recovery", obstacle != NULL ? obstacle : use_one_server,
+               N_("%s cannot work here: no lock is granted"), "recovery_period");
 }
 
 /* Scripts of clients without recovery_period read the marker of the other clients as an undeclared
@@ -807,9 +801,7 @@ static void check_replica_acks(struct server *s)
  * the replication offsets. */
 static const redisReply *send_replicated_write(struct server *s)
 {
-    const char *prefix = s->session.admin->options->prefix;
-
-    return SEND(s, "EVAL", pawli_script_barrier.text, "0", prefix != NULL ? prefix : "",
+    return SEND(s, "EVAL", pawli_script_barrier.text, "0", s->prefix,
                 pawli_slot_tags[s->session.first_slot],
                 PAWLI_DECIMAL(s->is_cluster ? PAWLI_BARRIER_OTHER_SLOTS : 0),
                 PAWLI_DECIMAL(s->session.replica_acks));
@@ -890,7 +882,7 @@ static void check_permissions(struct server *s)
     static const char test_subscribe[] =
         "if redis.acl_check_cmd and not redis.acl_check_cmd('SUBSCRIBE', ARGV[1]) then "
         "return {err = 'NOPERM SUBSCRIBE'} end";
-    const char *key = s->probe_key;
+    char key[PAWL_NAME_MAX], channel[PAWL_NAME_MAX];
     const struct {
         const char *name;
         enum feature feature;
@@ -906,9 +898,9 @@ static void check_permissions(struct server *s)
         { "hlen", INSPECTION, { "HLEN", key } },
         { "hscan", INSPECTION, { "HSCAN", key, "0" } },
         { "ping", NOTIFICATION, { "PING" } },
-        { "publish", NOTIFICATION, { "PUBLISH", s->probe_channel, "x" } },
-        { "pubsub|numsub", NOTIFICATION, { "PUBSUB", "NUMSUB", s->probe_channel } },
-        { "subscribe", NOTIFICATION, { "EVAL", test_subscribe, "0", s->probe_channel } },
+        { "publish", NOTIFICATION, { "PUBLISH", channel, "x" } },
+        { "pubsub|numsub", NOTIFICATION, { "PUBSUB", "NUMSUB", channel } },
+        { "subscribe", NOTIFICATION, { "EVAL", test_subscribe, "0", channel } },
     };
     size_t n_before = s->report->result.n_findings;
 
@@ -916,6 +908,8 @@ static void check_permissions(struct server *s)
         pawli_report_unverified(s->report, "permissions", "ACL (read-only)");
         return;
     }
+    (void)snprintf(key, sizeof key, "%s{pawl-doctor}", s->prefix);
+    (void)snprintf(channel, sizeof channel, "%s" PAWLI_CHANNEL_STEM "doctor", s->prefix);
     for (size_t i = 0; i < sizeof probes / sizeof probes[0]; i++) {
         if (probes[i].feature == NOTIFICATION && s->session.is_sharded)
             continue;
@@ -1073,13 +1067,10 @@ static void report_histories(struct server *s)
 int pawli_redis_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     const char *prefix = admin->options->prefix == NULL ? "" : admin->options->prefix;
-    struct server s = { .session.admin = admin, .report = report };
+    struct server s = { .session.admin = admin, .report = report, .prefix = prefix };
     bool checked_any = false;
     int error = 0;
 
-    (void)snprintf(s.probe_key, sizeof s.probe_key, "%s{pawl-doctor}", prefix);
-    (void)snprintf(s.probe_channel, sizeof s.probe_channel, "%s" PAWLI_CHANNEL_STEM "doctor",
-                   prefix);
     while (error != PAWL_ECLOSED && error != PAWL_ENOMEM && pawli_session_next(&s.session)) {
         size_t n_before = report->result.n_findings;
 
