@@ -22,6 +22,7 @@
 #include "platform/platform.h"
 #include "util/list.h"
 #include "util/printable.h"
+#include "util/text.h"
 #include "util/timers.h"
 
 /* ---- Inspect and force-release ---- */
@@ -305,13 +306,8 @@ int pawli_redlock_list(struct pawli_admin *admin, struct pawli_scan *scan)
  * checks report settings with which a node grants locks unsafely. */
 static bool stops_node(const struct pawl_finding *finding)
 {
-    static const char *const unsafe[] = { "aof", "appendfsync", "eviction", "primaries",
-                                          "recovery" };
-
-    for (size_t i = 0; i < sizeof unsafe / sizeof unsafe[0]; i++)
-        if (strcmp(finding->id, unsafe[i]) == 0)
-            return false;
-    return finding->severity == PAWL_SEVERITY_FAIL;
+    return finding->severity == PAWL_SEVERITY_FAIL &&
+           !pawli_text_is_one_of(finding->id, "aof appendfsync eviction primaries recovery");
 }
 
 /* Turns the failures of single nodes into warnings. Call it while a majority grants locks, because

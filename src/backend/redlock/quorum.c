@@ -152,9 +152,7 @@ uint64_t pawli_quorum_next_token(struct pawli_quorum *quorum, uint64_t increment
     }
     if (n < quorum->majority)
         return 0;
-    if (quorum->last_token < (uint64_t)sorted_us[n / 2])
-        quorum->last_token = (uint64_t)sorted_us[n / 2];
-    quorum->last_token += increment;
+    quorum->last_token = MAX(quorum->last_token, (uint64_t)sorted_us[n / 2]) + increment;
     return quorum->last_token;
 }
 
