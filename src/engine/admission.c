@@ -472,11 +472,7 @@ static void on_queue_timer(struct pawli_timer *timer)
 static struct pawli_local_queue *find_queue(struct pawl_client *client,
                                             const struct pawli_name *name)
 {
-    struct pawli_map_node *node = pawli_map_first(&client->local_queues, name->hash);
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        struct pawli_local_queue *queue = PAWLI_CONTAINER(node, struct pawli_local_queue, node);
-
+    FOR_EACH_WITH_HASH (struct pawli_local_queue, queue, &client->local_queues, name->hash, node) {
         if (pawli_name_equal(queue->name, name))
             return queue;
     }

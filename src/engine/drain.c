@@ -68,20 +68,17 @@ static void detach_for_close(struct pawl_lock *lock)
  * owner as @part. */
 static void end_for_close(struct pawli_part *part)
 {
-    struct pawli_list *parts, *next;
-
     /* Restart the timeout of the close. With thousands of locks, merely starting their releases
      * would use up much of it. */
     pawli_release_postpone_close(part->client);
     if (part->state != PAWLI_HOLD_GRANTED)
         return;
-    parts = &pawli_part_ref(part)->lease->parts;
-    for (struct pawli_list *link = parts->next; link != parts; link = next) {
-        next = link->next;
+    pawli_part_ref(part);
+    FOR_EACH_SAFE (struct pawli_part, member, &part->lease->parts, lease_link) {
         if (part->client->detach_at_close)
-            detach_for_close(pawli_part_at(link)->handle);
+            detach_for_close(member->handle);
         else
-            (void)pawli_handle_release_now(pawli_part_at(link)->handle, false);
+            (void)pawli_handle_release_now(member->handle, false);
     }
     pawli_part_unref(part);
 }

@@ -104,11 +104,8 @@ static uint64_t table_hash(const struct pawli_part *part)
 
 struct pawli_lease *pawli_lease_find(const struct pawli_part *part)
 {
-    struct pawli_map_node *node = pawli_map_first(&part->client->lease_table, table_hash(part));
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        struct pawli_lease *lease = PAWLI_CONTAINER(node, struct pawli_lease, table_node);
-
+    FOR_EACH_WITH_HASH (struct pawli_lease, lease, &part->client->lease_table, table_hash(part),
+                        table_node) {
         if (pawli_name_equal(first_part(lease)->hold.name, part->hold.name) &&
             strcmp(first_part(lease)->owner.text, part->owner.text) == 0)
             return lease;
@@ -470,14 +467,8 @@ void pawli_leases_mark_unconfirmed(struct pawl_client *client, const char *reaso
 
 void pawli_leases_step(struct pawl_client *client, struct pawli_lease_fsm_event event)
 {
-    struct pawli_list *link = client->leases.next;
-
-    while (link != &client->leases) {
-        struct pawli_lease *lease = PAWLI_CONTAINER(link, struct pawli_lease, link);
-
-        link = link->next; /* advance first: lease_step() may remove this lease from the list */
-        lease_step(lease, event);
-    }
+    FOR_EACH_SAFE (struct pawli_lease, lease, &client->leases, link)
+        lease_step(lease, event); /* may remove this lease from the list */
 }
 
 /* Returns how long the virtual machine was frozen since the store last confirmed the lease, or 0.

@@ -80,10 +80,9 @@ struct pawl_transaction *pawli_transaction_new(struct pawl_client *client)
 static bool is_kept_locked(const struct pawl_transaction *transaction,
                            const struct pawli_part *part)
 {
-    struct pawli_map_node *node = pawli_map_first(&transaction->names, part->hold.name->hash);
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        const struct pawli_part *kept = PAWLI_CONTAINER(node, struct pawli_kept_name, node)->part;
+    FOR_EACH_WITH_HASH (struct pawli_kept_name, name, &transaction->names, part->hold.name->hash,
+                        node) {
+        const struct pawli_part *kept = name->part;
 
         if (kept->lease == part->lease &&
             (kept->hold.mode == part->hold.mode || kept->hold.mode == PAWL_MODE_EXCLUSIVE))

@@ -115,11 +115,6 @@ static const struct pawli_part *find_kept(const struct pawli_part *part)
     return found;
 }
 
-static struct pawli_part *part_at(struct pawli_map_node *node)
-{
-    return PAWLI_CONTAINER(node, struct pawli_part, turn.node);
-}
-
 static bool excludes(const struct pawli_part *user, const struct pawli_part *part)
 {
     return user->hold.mode != PAWL_MODE_SHARED || part->hold.mode != PAWL_MODE_SHARED;
@@ -128,11 +123,8 @@ static bool excludes(const struct pawli_part *user, const struct pawli_part *par
 /* Returns whether another acquire has taken the turn, and has sent a request as @owner. */
 static bool is_reserved(const struct pawli_part *part, const struct pawl_owner *owner)
 {
-    struct pawli_map_node *node = pawli_map_first(&part->client->turns, part->hold.name->hash);
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        const struct pawli_part *other = part_at(node);
-
+    FOR_EACH_WITH_HASH (struct pawli_part, other, &part->client->turns, part->hold.name->hash,
+                        turn.node) {
         if (other->turn.is_taken && pawli_name_equal(other->hold.name, part->hold.name) &&
             strcmp(other->owner.text, owner->text) == 0 && excludes(other, part))
             return true;
@@ -276,11 +268,7 @@ static bool may_enter(const struct pawl_lock *lock, const struct pawl_transactio
 void pawli_turns_wake(struct pawl_client *client, const struct pawli_name *name,
                       const struct pawl_transaction *transaction)
 {
-    struct pawli_map_node *node = pawli_map_first(&client->turns, name->hash);
-
-    for (; node != NULL; node = pawli_map_next(node)) {
-        struct pawli_part *part = part_at(node);
-
+    FOR_EACH_WITH_HASH (struct pawli_part, part, &client->turns, name->hash, turn.node) {
         /* The timer is due at once. With the acquire's start as its time, the oldest runs first. */
         if (part->state == PAWLI_HOLD_AWAITING_TURN ||
             (may_enter(part->handle, transaction) && part->turn.entered == NULL))
