@@ -36,10 +36,8 @@ int64_t pawli_margin_ns(int64_t lease_ms)
 /* model: lease/valid-until */
 int64_t pawli_valid_until_ns(int64_t sent_ns, int64_t lease_ms, int64_t ttl_ms)
 {
-    int64_t left_ms = ttl_ms < lease_ms ? ttl_ms : lease_ms;
+    int64_t left_ms = MAX(MIN(ttl_ms, lease_ms), 0);
 
-    if (left_ms < 0)
-        left_ms = 0;
     return sent_ns + left_ms * PAWLI_NS_PER_MS - margin_ns(lease_ms, left_ms);
 }
 
@@ -50,15 +48,12 @@ bool pawli_is_recent_proof(int64_t age_ns, int64_t lease_ms)
 
 int64_t pawli_grace_ns(int64_t grace_ms, int64_t lease_ms)
 {
-    int64_t grace_ns = grace_ms * PAWLI_NS_PER_MS;
-    int64_t third_ns = lease_ms * PAWLI_NS_PER_MS / 3;
-
-    return grace_ns < third_ns ? grace_ns : third_ns;
+    return MIN(grace_ms * PAWLI_NS_PER_MS, lease_ms * PAWLI_NS_PER_MS / 3);
 }
 
 int64_t pawli_freeze_threshold_ns(int64_t lease_ms)
 {
     int64_t half_ns = pawli_margin_ns(lease_ms) / 2;
 
-    return half_ns < 20 * PAWLI_NS_PER_MS ? half_ns : 20 * PAWLI_NS_PER_MS;
+    return MIN(half_ns, 20 * PAWLI_NS_PER_MS);
 }
