@@ -331,11 +331,6 @@ static void check_encryption(const struct pawl_client *client, struct pawli_repo
                          N_("the server certificate is not verified"));
 }
 
-static bool has_login(const struct pawl_client_options *opts)
-{
-    return pawli_login_has_secret(opts) || opts->cert_file != NULL;
-}
-
 int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report **ret_report)
 {
     struct pawli_report *report;
@@ -353,7 +348,7 @@ int pawl_diagnose(struct pawl_client *client, unsigned flags, struct pawl_report
     if ((flags & PAWL_DIAGNOSE_REFUSALS) != 0)
         flags = PAWL_DIAGNOSE_REFUSALS | PAWL_DIAGNOSE_READ_ONLY;
     report->flags = flags;
-    report->has_login = has_login(&client->opts);
+    report->has_login = pawli_login_has_secret(&client->opts) || client->opts.cert_file != NULL;
     admin = admin_begin(client);
     rc = client->backend->diagnose(&admin, report);
     if ((flags & PAWL_DIAGNOSE_PRODUCTION) != 0)

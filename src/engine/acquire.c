@@ -1,7 +1,4 @@
-/* Acquires the names of a handle.
- *
- * A handle has one part for each lock name. A part's hold is its acquire in the store. A re-entry
- * that sends no request is a nested part, which shares the hold of another part (see lease.h). */
+/* Acquires the names of a handle. lease.h explains parts and holds. */
 #include "engine/acquire.h"
 
 #include <stdatomic.h>
