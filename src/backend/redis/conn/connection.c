@@ -387,14 +387,13 @@ static int send_handshake(struct pawli_conn *conn)
     int rc = 0;
 
     for (size_t i = conn->step; rc == 0 && (step = handshake_step(conn, i)) != NULL; i++) {
-        const char *argv[] = { step->command, step->argument };
+        size_t argc = 0;
 
         if (i > conn->step && awaits_earlier_replies(conn, step))
             break;
-        if (step->command != NULL)
-            rc = pawli_command_append(&conn->out, step->argument != NULL ? 2 : 1, argv);
-        else
-            rc = step->encode(conn);
+        while (argc < sizeof step->command / sizeof *step->command && step->command[argc] != NULL)
+            argc++;
+        rc = argc > 0 ? pawli_command_append(&conn->out, argc, step->command) : step->encode(conn);
     }
     return rc < 0 ? pawli_conn_error(conn, rc, "no memory for the handshake") : write_socket(conn);
 }

@@ -75,8 +75,7 @@ void pawli_conn_config_destroy(struct pawli_conn_config *config);
 /* One command of the handshake. All steps are sent in one write, except for those that have an
  * is_needed callback. */
 struct pawli_handshake_step {
-    const char *command; /* if NULL, encode() appends the command to conn->out instead */
-    const char *argument;
+    const char *command[3]; /* if empty, encode() appends the command to conn->out instead */
     int (*encode)(struct pawli_conn *conn);
     /* Checks the reply. Returns 0, or the result of pawli_conn_error() to reject this server. */
     int (*check)(struct pawli_conn *conn, const redisReply *reply);

@@ -262,11 +262,6 @@ static void on_state(struct pawli_conn *conn, int code)
     fail_all(barrier);
 }
 
-static int encode_wait_probe(struct pawli_conn *conn)
-{
-    return pawli_command_append(&conn->out, 3, (const char *[]){ "WAIT", "0", "1" });
-}
-
 static int check_permitted(struct pawli_conn *conn, const redisReply *reply)
 {
     int code;
@@ -277,13 +272,8 @@ static int check_permitted(struct pawli_conn *conn, const redisReply *reply)
     return strstr(reply->str, "unknown command") != NULL ? PAWL_ENOPERM : code;
 }
 
-/* Sends WAIT for -1 replicas, to detect a proxy that fakes WAIT. Such a proxy echoes the requested
- * number, whereas Redis replies with a real count, which is never negative. */
-static int encode_echo_probe(struct pawli_conn *conn)
-{
-    return pawli_command_append(&conn->out, 3, (const char *[]){ "WAIT", "-1", "1" });
-}
-
+/* Checks the reply to WAIT for -1 replicas, to detect a proxy that fakes WAIT. Such a proxy echoes
+ * the requested number, whereas Redis replies with a real count, which is never negative. */
 static int check_not_echoed(struct pawli_conn *conn, const redisReply *reply)
 {
     if (reply->type != REDIS_REPLY_INTEGER || reply->integer >= 0)
@@ -345,9 +335,9 @@ void pawli_barrier_reset(struct pawli_barrier *barrier, bool cluster, int64_t ac
 void pawli_barrier_init(struct pawli_barrier *barrier, struct pawli_pipeline *commands)
 {
     static const struct pawli_handshake_step steps[] = {
-        { .command = "INFO", .argument = "replication", .check = check_permitted },
-        { .encode = encode_wait_probe, .check = check_permitted },
-        { .encode = encode_echo_probe, .check = check_not_echoed },
+        { .command = { "INFO", "replication" }, .check = check_permitted },
+        { .command = { "WAIT", "0", "1" }, .check = check_permitted },
+        { .command = { "WAIT", "-1", "1" }, .check = check_not_echoed },
     };
 
     barrier->commands = commands;

@@ -80,7 +80,7 @@ static void start_probe(struct pawli_replacement *search)
 {
     static const struct pawli_handshake_step steps[] = {
         { .encode = encode_announcement, .check = read_wait },
-        { .command = "INFO", .check = read_run_id },
+        { .command = { "INFO" }, .check = read_run_id },
     };
     struct pawli_replacement_probe *probe =
         &search->probes[search->n_started++ % PAWLI_REPLACEMENT_PROBES];

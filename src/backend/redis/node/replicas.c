@@ -75,8 +75,7 @@ static void free_visit(struct visit *visit)
 
 static void start_visit(struct pawli_replica_survey *survey, const char *host, const char *port)
 {
-    static const struct pawli_handshake_step step = { .command = "INFO",
-                                                      .argument = "all",
+    static const struct pawli_handshake_step step = { .command = { "INFO", "all" },
                                                       .check = on_info };
     struct pawli_conn_config *config = survey->primary->conn.config;
     struct pawli_endpoint address = { .port = (uint16_t)strtol(port, NULL, 10) };

@@ -226,8 +226,7 @@ static void on_probe_state(struct pawli_conn *conn, int code)
 
 static void set_probe_open(struct probe *probe, bool open)
 {
-    static const struct pawli_handshake_step step = { .command = "INFO",
-                                                      .argument = "server",
+    static const struct pawli_handshake_step step = { .command = { "INFO", "server" },
                                                       .check = read_run_id };
     struct pawli_conn *conn = &probe->conn;
     /* Warn of a failed connection only if the URL lists several hosts. Never warn for localhost,

@@ -934,9 +934,9 @@ static int configure(struct service *service, struct pawli_url *url)
 static struct sentinel *add_sentinel(struct service *service, const struct pawli_endpoint *endpoint)
 {
     static const struct pawli_handshake_step steps[] = {
-        { .command = "INFO", .argument = "server", .check = read_run_id },
+        { .command = { "INFO", "server" }, .check = read_run_id },
         { .encode = encode_epoch_query, .check = read_epoch },
-        { .command = "SENTINEL", .argument = "MYID", .check = read_id },
+        { .command = { "SENTINEL", "MYID" }, .check = read_id },
         { .encode = encode_peers_query, .check = read_peers },
         { .encode = encode_address_query, .check = read_address },
     };

@@ -368,8 +368,7 @@ static const struct pawli_endpoint *next_candidate(struct pawli_slot_reader *rea
 
 static void start_lookup(struct pawli_slot_reader *reader, const struct pawli_endpoint *endpoint)
 {
-    static const struct pawli_handshake_step step = { .command = "CLUSTER",
-                                                      .argument = "SLOTS",
+    static const struct pawli_handshake_step step = { .command = { "CLUSTER", "SLOTS" },
                                                       .check = check_slots };
     struct lookup *lookup;
 
