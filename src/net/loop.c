@@ -307,7 +307,7 @@ static void serve_io_and_timers(struct pawli_loop *loop)
 static void run_tasks(struct pawli_loop *loop)
 {
     struct pawli_list tasks;
-    struct pawli_list *node;
+    struct pawli_task *task;
 
     pawli_list_init(&tasks);
     pawli_mutex_lock(&loop->mutex);
@@ -316,9 +316,8 @@ static void run_tasks(struct pawli_loop *loop)
     loop->n_posted = 0;
     loop->has_urgent_task = false;
     pawli_mutex_unlock(&loop->mutex);
-    for (size_t count = 1; (node = pawli_list_pop(&tasks)) != NULL; count++) {
-        struct pawli_task *task = PAWLI_CONTAINER(node, struct pawli_task, link);
-
+    for (size_t count = 1; (task = PAWLI_LIST_POP(&tasks, struct pawli_task, link)) != NULL;
+         count++) {
         task->run(task);
         if (count % TASKS_PER_POLL == 0)
             serve_io_and_timers(loop);
