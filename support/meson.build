@@ -1,6 +1,6 @@
 # Code shared by pawl's programs. Private and not installed. Include it as "support/NAME.h".
 # It includes some modules of libpawl, so that the programs handle text exactly as the library does.
-support_lib = static_library('support', 'config.c', 'duration.c',
+support_lib = static_library('support', 'config.c',
   '../src/util/duration.c', '../src/util/hex.c', '../src/util/utf8.c',
   include_directories: [include_directories('..'), inc_internal])
 support_dep = declare_dependency(

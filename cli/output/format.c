@@ -13,7 +13,6 @@
 
 #include "output/message.h"
 #include "output/printable.h"
-#include "support/duration.h"
 
 /* The formatted strings, newest first. The list also keeps them reachable, so that leak checkers do
  * not report them. */
@@ -66,9 +65,26 @@ void format_free_since(const void *mark)
 
 const char *format_duration(int64_t ms)
 {
-    char text[DURATION_TEXT];
+    long long v = (long long)(ms < 0 ? -ms : ms);
+    const char *sign = ms < 0 ? "-" : "";
 
-    return format_text("%s", duration_text(ms, text, sizeof text));
+    if (v == 0)
+        return "0s";
+    if (v < 1000)
+        return format_text("%s%lldms", sign, v);
+    if (v < 60000 && v / 100 % 10 != 0)
+        return format_text("%s%lld.%llds", sign, v / 1000, v / 100 % 10);
+    if (v < 60000)
+        return format_text("%s%llds", sign, v / 1000);
+    if (v < 3600000 && v / 1000 % 60 != 0)
+        return format_text("%s%lldm%llds", sign, v / 60000, v / 1000 % 60);
+    if (v < 3600000)
+        return format_text("%s%lldm", sign, v / 60000);
+    if (v < 172800000 && v / 60000 % 60 != 0)
+        return format_text("%s%lldh%lldm", sign, v / 3600000, v / 60000 % 60);
+    if (v < 172800000)
+        return format_text("%s%lldh", sign, v / 3600000);
+    return format_text("%s%lldd", sign, v / 86400000);
 }
 
 const char *format_time(int64_t ms)

@@ -14,7 +14,7 @@ const void *format_mark(void);
 /* Frees all results that were formatted after @mark was taken, as after each row of a long table.
  */
 void format_free_since(const void *mark);
-/* Formats a duration for people, for example as "350ms" or "3m20s". */
+/* Formats @ms as options accept it, rounded toward zero: "350ms", "12.5s", "3m20s", "26h", "4d". */
 const char *format_duration(int64_t ms);
 /* Formats a Unix time in milliseconds as UTC, for example "2026-11-29T15:54:43Z". */
 const char *format_time(int64_t ms);

@@ -2,8 +2,8 @@
  * Fuzzes the common CLI options, durations and numbers. Accepted values must be in range, and
  * durations must survive formatting and parsing. Input: one argument per line.
  */
-#include "support/duration.h"
 #include "util/duration.h"
+#include "../../cli/output/format.h"
 #include "../../cli/output/message.h"
 #include "../../cli/common/options.h"
 #include "cli_exit.h"
@@ -14,7 +14,7 @@
 
 static void check_duration(const char *text)
 {
-    char written[DURATION_TEXT];
+    const void *mark = format_mark();
     int64_t ms = -1;
     int64_t again = -1;
 
@@ -24,10 +24,10 @@ static void check_duration(const char *text)
     }
     FUZZ_CHECK(ms >= 0 && ms <= CENTURY_MS && strspn(text, "0123456789.mshdMSHD") == strlen(text));
     /* Formatting rounds down. */
-    FUZZ_CHECK(pawli_duration_parse(duration_text(ms, written, sizeof written), &again) == 0);
+    FUZZ_CHECK(pawli_duration_parse(format_duration(ms), &again) == 0);
     FUZZ_CHECK(again <= ms && again >= ms - ms / 2);
-    (void)duration_text(-ms, written, sizeof written);
-    FUZZ_CHECK(ms == 0 || written[0] == '-');
+    FUZZ_CHECK(ms == 0 || format_duration(-ms)[0] == '-');
+    format_free_since(mark);
 }
 
 struct command_line {
