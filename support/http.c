@@ -313,7 +313,7 @@ static int start_daemon(struct http_server *server, const char *address)
     struct MHD_OptionItem items[] = {
         { MHD_OPTION_LISTEN_SOCKET, fd, NULL },
         { MHD_OPTION_CONNECTION_LIMIT, o->max_connections + CLOSING_CONNECTIONS_MAX, NULL },
-        { MHD_OPTION_CONNECTION_TIMEOUT, o->idle_timeout_s > 0 ? o->idle_timeout_s : 75, NULL },
+        { MHD_OPTION_CONNECTION_TIMEOUT, o->idle_timeout_s, NULL },
         { MHD_OPTION_THREAD_STACK_SIZE, THREAD_STACK_BYTES, NULL },
         { MHD_OPTION_STRICT_FOR_CLIENT, 1, NULL },
         { MHD_OPTION_END, 0, NULL },
@@ -340,8 +340,6 @@ struct http_server *http_server_start(const struct http_options *options)
 
     if (server != NULL) {
         server->options = *options;
-        if (options->max_connections == 0)
-            server->options.max_connections = 1024;
         server->mutex = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
         TAILQ_INIT(&server->idle_peers);
         rc = start_daemon(server, localhost ? "127.0.0.1" : options->address);

@@ -22,8 +22,8 @@ struct http_options {
     const char *address; /* an IP address, or "localhost" for 127.0.0.1 and, if available, ::1 */
     int port;            /* 0 selects a free port */
     bool reuse_port;     /* share the port with other processes */
-    unsigned max_connections; /* a further one replaces the longest idle. 0 means 1024 */
-    unsigned idle_timeout_s;  /* 0 means 75 */
+    unsigned max_connections; /* a further one replaces the longest idle */
+    unsigned idle_timeout_s;
     /* Runs on many threads at once. Without a reply, the client gets status 500. */
     void (*handler)(void *arg, struct http_request *request);
     void *arg;
