@@ -1,12 +1,7 @@
-/* Command entry points, and the headers that all commands use. argv[0] is the command's name. Each
- * function returns the exit code, and main() checks that stdout was written. */
+/* Command entry points. argv[0] is the command's name. Each function returns the exit code, and
+ * main() checks that stdout was written. */
 #ifndef CLI_CMD_COMMANDS_H
 #define CLI_CMD_COMMANDS_H
-
-#include "common/lock_info.h"
-#include "common/options.h"
-#include "output/format.h"
-#include "output/message.h"
 
 int command_run(int argc, char **argv);
 int command_ls(int argc, char **argv);

@@ -17,11 +17,7 @@
 
 #include "common/lock_request.h"
 #include "common/turn.h"
-#include "output/format.h"
 #include "output/message.h"
-#include "sys/clock.h"
-#include "sys/process.h"
-#include "sys/signals.h"
 
 /* What to do with processes that outlive the job. LEFTOVER_DEFAULT waits like LEFTOVER_WAIT, but
  * says so even with --quiet, and to other runs, because the user may not expect such processes. */
