@@ -14,6 +14,7 @@
 #include "common/lock_info.h"
 #include "output/printable.h"
 #include "src/util/utf8.h"
+#include "sys/process.h"
 
 /* An owner of pawl is 32 hex digits, and optionally a colon and a label. */
 #define OWNER_DIGITS 32
@@ -118,20 +119,14 @@ void search_prepare(struct search *search, const char *query, const struct pawl_
 /* A shell shows the pid of pawl run itself, but a child of that process holds the lock. */
 static bool matches_run_pid(const struct search *search, const struct pawl_owner_info *owner)
 {
-    char path[48], parent[16];
-    wchar_t form[NAME_TEXT_SIZE];
-    FILE *file;
-    bool is_pawl;
+    wchar_t parent[16];
+    struct process p;
 
-    if (!iswdigit((wint_t)search->text[0]) || owner_liveness(owner) != LIVENESS_ALIVE)
+    if (!iswdigit((wint_t)search->text[0]) || owner_liveness(owner) != LIVENESS_ALIVE ||
+        process_read((pid_t)owner->pid, &p) < 0)
         return false;
-    (void)snprintf(path, sizeof path, "/proc/%lld/stat", (long long)owner->pid);
-    file = fopen(path, "re");
-    if (file == NULL)
-        return false;
-    is_pawl = fscanf(file, "%*s (pawl) %*c %15s", parent) == 1;
-    (void)fclose(file);
-    return is_pawl && wcscmp(search_form(parent, form), search->text) == 0;
+    (void)swprintf(parent, sizeof parent / sizeof parent[0], L"%d", (int)p.parent);
+    return strcmp(p.name, "pawl") == 0 && wcscmp(parent, search->text) == 0;
 }
 
 /* Matches the text of ownerCell() in static/dom.js. The digits of an owner are random, so a short
