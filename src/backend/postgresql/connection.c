@@ -200,21 +200,21 @@ bool pawli_pg_connection_is_aborted(const struct pawli_pg_connection *c)
 
 /* ---- After the login ---- */
 
-static void send_check(struct pawli_pg_connection *c)
+/* Sends one of the queries that follow the login. `param` is its only parameter, or NULL. */
+static void send_login_query(struct pawli_pg_connection *c, enum pawli_pg_state state,
+                             const char *sql, const char *param)
 {
-    send_query(c, PAWLI_PG_CHECKING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
-               pawli_pg_connect_sql, 0, NULL);
+    send_query(c, state, pawli_dialer_reply_timeout_ms(current_dialer(c)), sql,
+               param != NULL ? 1 : 0, &param);
 }
 
 static void send_cleanup(struct pawli_pg_connection *c)
 {
     char processes[PAWLI_HOSTS_MAX * PAWLI_PG_STALLED_MAX * PAWLI_PG_PROCESS_SIZE];
-    const char *params[] = { processes };
 
     pawli_pg_stalled_format(&c->stalled, processes, sizeof processes);
     pawli_dialer_progress(current_dialer(c), "waiting for the reply to the first query", "");
-    send_query(c, PAWLI_PG_CLEANING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
-               pawli_pg_processes_sql, 1, params);
+    send_login_query(c, PAWLI_PG_CLEANING, pawli_pg_processes_sql, processes);
 }
 
 /* Handles the result of processes.sql, and disconnects if too many of this client's earlier server
@@ -233,7 +233,7 @@ static void on_cleaned(struct pawli_pg_connection *c, const PGresult *rows)
             PAWLI_PG_STALLED_MAX)
         disconnect(c, PAWL_ECONNECT, PROCESSES_HANG);
     else
-        send_check(c);
+        send_login_query(c, PAWLI_PG_CHECKING, pawli_pg_connect_sql, NULL);
 }
 
 static void become_usable(struct pawli_pg_connection *c)
@@ -249,12 +249,10 @@ static void become_usable(struct pawli_pg_connection *c)
 static void cancel_stuck_writes(struct pawli_pg_connection *c)
 {
     char age[32];
-    const char *params[] = { age };
 
     (void)snprintf(age, sizeof age, "%s ms",
                    PAWLI_DECIMAL(c->env->options->command_timeout_ms * 9 / 10));
-    send_query(c, PAWLI_PG_CANCELING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
-               pawli_pg_cancel_sql, 1, params);
+    send_login_query(c, PAWLI_PG_CANCELING, pawli_pg_cancel_sql, age);
 }
 
 int pawli_pg_check_access(const PGresult *rows, char *reason, size_t size)
@@ -318,15 +316,6 @@ static bool accept_timeline(struct pawli_pg_connection *c, const PGresult *rows)
     c->primary = (struct pawli_pg_primary){ .timeline = timeline, .host = c->hosts.current };
     (void)snprintf(c->primary.system, sizeof c->primary.system, "%s", system);
     return true;
-}
-
-/* Sends timeline.sql, which works only on a primary. Takes ownership of `check`, the result of
- * connect.sql, and keeps it until the reply. */
-static void request_timeline(struct pawli_pg_connection *c, PGresult *check)
-{
-    c->check = check;
-    send_query(c, PAWLI_PG_COMPARING, pawli_dialer_reply_timeout_ms(current_dialer(c)),
-               pawli_pg_timeline_sql, 0, NULL);
 }
 
 static void on_timeline(struct pawli_pg_connection *c, const PGresult *rows)
@@ -403,7 +392,9 @@ static void finish_query(struct pawli_pg_connection *c)
         return;
     }
     if (c->state == PAWLI_PG_CHECKING && strcmp(pawli_pg_column(rows, "is_read_only"), "f") == 0) {
-        request_timeline(c, rows);
+        /* timeline.sql works only on a primary. on_timeline() uses and frees these rows. */
+        c->check = rows;
+        send_login_query(c, PAWLI_PG_COMPARING, pawli_pg_timeline_sql, NULL);
         return;
     }
     if (c->state == PAWLI_PG_CLEANING)
