@@ -274,6 +274,24 @@ static void waiters_yield_until_a_blocked_holder_has_had_its_turn(void **state)
     assert_int_equal(try_access(&first, ADDS), 0);
 }
 
+/* Scheduled jobs skip a missed run if this time has changed. */
+static void creation_time_changes_with_the_files_and_not_under_contention(void **state)
+{
+    int64_t created_at = pawli_folder_created_at(&first);
+
+    (void)state;
+    assert_true(created_at != 0);
+    usleep(20000); /* file times advance in ticks of up to 10 ms */
+    first_adds_an_entry();
+    assert_int_equal(try_access_while_locked(RENEWS), PAWL_EBUSY);
+    assert_int_equal(pawli_folder_created_at(&second), created_at);
+    remove_folder(path);
+    assert_int_equal(pawli_folder_created_at(&second), 0);
+    restart_clients();
+    first_adds_an_entry();
+    assert_true(pawli_folder_created_at(&second) > created_at);
+}
+
 static void waiters_yield_only_briefly_to_a_holder_that_never_returns(void **state)
 {
     (void)state;
@@ -358,6 +376,7 @@ int main(void)
         TEST(failed_write_changes_nothing),
         TEST(reader_needs_the_file_lock_only_to_see_an_entry_expire),
         TEST(waiters_yield_until_a_blocked_holder_has_had_its_turn),
+        TEST(creation_time_changes_with_the_files_and_not_under_contention),
         TEST(waiters_yield_only_briefly_to_a_holder_that_never_returns),
         TEST(waiters_do_not_yield_to_a_holder_of_an_earlier_boot),
         TEST(reboot_discards_entries_only_once),

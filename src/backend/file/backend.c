@@ -717,7 +717,15 @@ static int check_folder(struct admin_job *job, struct pawli_folder *folder)
 
     (void)snprintf(job->path, sizeof job->path, "%s", folder->path);
     job->is_private = folder->is_private;
-    job->created_at = pawli_folder_created_at(folder);
+    return rc;
+}
+
+static int read_history(struct admin_job *job, struct pawli_folder *folder)
+{
+    int rc = pawli_folder_check(folder);
+
+    if (rc >= 0)
+        job->created_at = pawli_folder_created_at(folder);
     return rc;
 }
 
@@ -730,14 +738,15 @@ static int check_room(struct admin_job *job, struct pawli_folder *folder)
 static int file_diagnose(struct pawli_admin *admin, struct pawli_report *report)
 {
     struct admin_job job = { 0 };
-    bool wants_refusals = pawli_report_wants_refusals(report);
-    int rc = run_job(admin, &job, wants_refusals ? check_room : check_folder);
+    int rc;
 
-    if (wants_refusals) {
+    if (pawli_report_wants_refusals(report)) {
+        rc = run_job(admin, &job, check_room);
         if (rc < 0 && rc != PAWL_ENOPERM)
             pawli_report_add(report, PAWL_SEVERITY_FAIL, "files", NULL, "%s", admin->detail);
         return 0;
     }
+    rc = run_job(admin, &job, pawli_report_wants_history(report) ? read_history : check_folder);
     if (rc < 0)
         return rc;
     if (pawli_report_wants_history(report)) {

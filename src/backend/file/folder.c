@@ -31,6 +31,7 @@
 #define FORMAT "pawl/2\n"
 #define STATE "pawl-state"
 #define CLIENTS "pawl-clients"
+#define ORIGIN "pawl-origin"
 #define NEW_BUCKET "pawl-new"
 /* How many revisions one flush of the state file reserves. Revisions follow the wall clock in
  * microseconds, so this means one flush in ten minutes. */
@@ -489,13 +490,13 @@ int pawli_folder_join(struct pawli_folder *folder)
 
 int64_t pawli_folder_created_at(const struct pawli_folder *folder)
 {
-    struct pawli_file clients;
+    struct pawli_file origin;
     int64_t changed_at;
 
-    if (pawli_file_open(folder->path, CLIENTS, false, &clients) != 0)
+    if (pawli_file_open(folder->path, ORIGIN, true, &origin) != 0)
         return 0;
-    changed_at = pawli_file_changed_at(clients);
-    pawli_file_close(&clients);
+    changed_at = pawli_file_changed_at(origin);
+    pawli_file_close(&origin);
     return changed_at;
 }
 

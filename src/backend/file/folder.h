@@ -10,6 +10,7 @@
  *   the container's host name follows.
  * - pawl-waiter-0, pawl-waiter-1 and so on show which waiters are alive. From its first wait on, a
  *   client keeps the first free one locked, so their number follows that of the running clients.
+ * - pawl-origin is empty and never written, so its change time reveals a restore of the folder.
  * - pawl-new is the temporary name of a bucket that is being created.
  *
  * The buckets and pawl-state are written only under their exclusive file lock, which a process
@@ -128,7 +129,7 @@ int pawli_folder_check_room(struct pawli_folder *folder);
  * not to be created. */
 int pawli_folder_join(struct pawli_folder *folder);
 /* Returns a time that changes when the folder's files are replaced by a copy, or 0 if it is
- * unknown. It is the change time of pawl-clients, which pawl never writes. */
+ * unknown. It is the change time of pawl-origin, which the first call creates. */
 int64_t pawli_folder_created_at(const struct pawli_folder *folder);
 /* Makes the revisions, and so the fencing tokens, of all buckets that are created later greater
  * than `floor`. */
