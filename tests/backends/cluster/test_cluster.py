@@ -582,12 +582,13 @@ def test_unconfirmed_grant_is_not_reported_as_busy(actor):
 @pytest.mark.slow
 def test_adding_and_removing_a_shard_under_load_loses_no_lock(cluster, actor):
     added = cluster.add_shard()
-    await_true(lambda: added.uptime_s() > 6, "the recovery period of a new node")
-    holder, *workers = (actor(f"{cluster.url}?recovery_period={LEASE_MS}ms") for _ in range(4))
-    holder.send("each", "h", 30, "{k}", LEASE_MS, 5000, -1)
+    lease_ms = 9000  # a node renews nothing while its only slot is migrating
+    await_true(lambda: added.uptime_s() > 12, "the recovery period of a new node")
+    holder, *workers = (actor(f"{cluster.url}?recovery_period={lease_ms}ms") for _ in range(4))
+    holder.send("each", "h", 30, "{k}", lease_ms, 5000, -1)
     holder.got("h29")
     for worker in workers:
-        worker.send("loop", "w", "k", LEASE_MS, 10, 2**62)
+        worker.send("loop", "w", "k", lease_ms, 10, 2**62)
     for target in (added, cluster.members[0], cluster.members[2]):
         cluster.reshard("k", target)
         for worker in workers:

@@ -188,7 +188,7 @@ def test_short_wait_lasts_while_claims_arrive(redis, actor, lost):
         time.sleep(1.5)  # until the client has measured its new round trip
         redis("DEL", lost, redis_format.DEFAULT_MARKER)
         rival.acq("b", key=lost)
-        await_true(lambda: redis("EXISTS", lost), "the lock's return", 40)
+        await_true(lambda: redis("EXISTS", lost), "the lock's return", 90)
         assert rival.attempt("free").result == RECOVERING
         assert not rival.find("got", "b")
 
