@@ -208,7 +208,10 @@ def test_shared_owner_keeps_the_lock_on_its_own_majority(redlock, actor):
     await_copies(redlock.members, 5)
     inner = actor(reaching(redlock, 2, 3, 4))
     inner.hold("inner", owner=OWNER)
+    redlock.members[0].pause()  # so that most nodes of any majority that replies have both holds
     assert outer.release("outer") == "PAWL_STILL_HELD"
+    redlock.members[0].resume()
+    await_copies(redlock.members[:2], 0)
     assert actor(reaching(redlock, 0, 1, 2)).acquire("try", wait=0) == "PAWL_EBUSY"
     assert inner.release("inner") == "PAWL_OK"
 

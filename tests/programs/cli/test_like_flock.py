@@ -142,7 +142,9 @@ def run_twice(tool, shape, redis, home, ssh_port):
         runs = [start(0)]
         is_taken = shape.under_pawl if tool == "pawl" else shape.under_flock
         if is_taken and tool == "pawl":
-            await_true(lambda: "leftovers" in pawl(redis, "show", "k").out, "the end of the job")
+            # Before this message, the note is briefly missing whenever a leftover starts or exits.
+            await_true(lambda: "job has exited" in (home / "err0").read_text(), "the job's end")
+            await_true(lambda: "leftovers" in pawl(redis, "show", "k").out, "the note")
         else:
             runs[0].wait(HANG_TIMEOUT_S)
         if not is_taken:
